@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::{Encryption, Versioning};
 use crate::credential::Credential;
 use crate::identities::IdentityChange;
 use crate::keys::KeysChange;
 use crate::settings::SettingsChange;
-use crate::state::{DriveSeat, Encryption, Versioning};
+use crate::state::DriveSeat;
 
 /// A change of intent, as it stands in the log. Variants are only ever added: an entry written
 /// by an older release must always be readable.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::Encryption;
 use crate::refusal::Refusal;
-use crate::state::Encryption;
 
 /// Jobs that are remembered, running or not.
 const JOBS_MAX: usize = 32;

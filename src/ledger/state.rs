@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use types::{BucketId, Epoch, Slot};
+use types::{Epoch, Slot};
 
+use crate::buckets::Bucket;
 use crate::command::{Command, Grant, PoolChange};
 use crate::credential::Credential;
 use crate::identities::{Identities, IdentityChange};
@@ -38,57 +39,6 @@ pub struct Seat {
     pub admitted: u64,
     /// Whether it votes, or is still being rebuilt.
     pub votes: bool,
-}
-
-/// A bucket's versioning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Versioning {
-    /// Never switched on.
-    Off,
-    /// Every write makes a version.
-    Enabled,
-    /// Writes replace the null version; older versions stay.
-    Suspended,
-}
-
-/// Which key of the server's encrypts an object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Encryption {
-    /// The one that the server chooses.
-    Server,
-    /// One for clients to know by name. `None`: the default key.
-    Named(Option<String>),
-}
-
-/// A bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bucket {
-    /// Its incarnation, packed.
-    id: u64,
-    /// When it was made, in milliseconds.
-    pub created_ms: u64,
-    /// Its versioning.
-    pub versioning: Versioning,
-    /// Its tags.
-    pub tags: Vec<(String, String)>,
-    /// Its policy, as it was written.
-    #[serde(default)]
-    pub policy: Option<String>,
-    /// How new objects are encrypted whose clients say nothing.
-    #[serde(default)]
-    pub encryption: Option<Encryption>,
-    /// How many bytes it may hold, all versions together.
-    #[serde(default)]
-    pub quota: Option<u64>,
-    /// Whether it is being looked through before its deletion: no new object begins.
-    pub deleting: bool,
-}
-
-impl Bucket {
-    /// Its incarnation.
-    pub fn id(&self) -> BucketId {
-        BucketId::from_u64(self.id)
-    }
 }
 
 /// Who holds a slot, and since which entry. Node 0 is nobody.
@@ -236,11 +186,6 @@ impl State {
             Command::Keys(change) => self.keys.change().apply(change, epoch.as_u64()),
             Command::Once { command, .. } => self.apply(index, command),
         }
-    }
-
-    fn set(&mut self, name: &str, set: impl FnOnce(&mut Bucket)) -> Result<(), Refusal> {
-        set(self.living_bucket(name)?);
-        Ok(())
     }
 
     fn change_identities(
@@ -405,52 +350,11 @@ impl State {
         kept.votes = true;
         Ok(())
     }
-
-    fn create_bucket(&mut self, epoch: Epoch, name: &str, created_ms: u64) -> Result<(), Refusal> {
-        if self.buckets.contains_key(name) {
-            return Err(Refusal::BucketExists);
-        }
-        let bucket = Bucket {
-            id: epoch.as_u64(),
-            created_ms,
-            versioning: Versioning::Off,
-            tags: Vec::new(),
-            policy: None,
-            encryption: None,
-            quota: None,
-            deleting: false,
-        };
-        self.buckets.insert(name.to_owned(), bucket);
-        Ok(())
-    }
-
-    fn incarnation(&mut self, name: &str, id: u64) -> Result<&mut Bucket, Refusal> {
-        self.buckets
-            .get_mut(name)
-            .filter(|bucket| bucket.id == id)
-            .ok_or(Refusal::NoSuchBucket)
-    }
-
-    fn living_bucket(&mut self, name: &str) -> Result<&mut Bucket, Refusal> {
-        let bucket = self.buckets.get_mut(name).ok_or(Refusal::NoSuchBucket)?;
-        if bucket.deleting {
-            Err(Refusal::BucketDeleting)
-        } else {
-            Ok(bucket)
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn create(name: &str) -> Command {
-        Command::CreateBucket {
-            name: name.into(),
-            created_ms: 1,
-        }
-    }
 
     /// Without it no snapshot can be written, and after enough entries no server starts.
     #[test]
@@ -464,38 +368,6 @@ mod tests {
         state.seats.insert((0, 1, 2), seat);
         let image = serde_json::to_vec(&state).unwrap();
         assert_eq!(serde_json::from_slice::<State>(&image).unwrap(), state);
-    }
-
-    #[test]
-    fn a_bucket_made_again_is_another_one() {
-        let mut state = State::default();
-        state.apply(5, &create("abc")).unwrap();
-        let id = state.buckets["abc"].id();
-        assert_eq!(state.apply(6, &create("abc")), Err(Refusal::BucketExists));
-        let id_packed = id.as_u64();
-        state
-            .apply(
-                7,
-                &Command::BeginDeleteBucket {
-                    name: "abc".into(),
-                    id: id_packed,
-                },
-            )
-            .unwrap();
-        let tags = Command::SetBucketTags {
-            name: "abc".into(),
-            tags: Vec::new(),
-        };
-        assert_eq!(state.apply(8, &tags), Err(Refusal::BucketDeleting));
-        let end = Command::EndDeleteBucket {
-            name: "abc".into(),
-            id: id_packed,
-            empty: true,
-        };
-        state.apply(9, &end).unwrap();
-        assert_eq!(state.apply(10, &end), Err(Refusal::NoSuchBucket));
-        state.apply(11, &create("abc")).unwrap();
-        assert_ne!(state.buckets["abc"].id(), id);
     }
 
     #[test]

@@ -1,0 +1,149 @@
+//! Buckets: what each is set to, and how it comes and goes.
+
+use serde::{Deserialize, Serialize};
+use types::{BucketId, Epoch};
+
+use crate::refusal::Refusal;
+use crate::state::State;
+
+/// A bucket's versioning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Versioning {
+    /// Never switched on.
+    Off,
+    /// Every write makes a version.
+    Enabled,
+    /// Writes replace the null version; older versions stay.
+    Suspended,
+}
+
+/// Which key of the server's encrypts an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Encryption {
+    /// The one that the server chooses.
+    Server,
+    /// One for clients to know by name. `None`: the default key.
+    Named(Option<String>),
+}
+
+/// A bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bucket {
+    /// Its incarnation, packed.
+    id: u64,
+    /// When it was made, in milliseconds.
+    pub created_ms: u64,
+    /// Its versioning.
+    pub versioning: Versioning,
+    /// Its tags.
+    pub tags: Vec<(String, String)>,
+    /// Its policy, as it was written.
+    #[serde(default)]
+    pub policy: Option<String>,
+    /// How new objects are encrypted whose clients say nothing.
+    #[serde(default)]
+    pub encryption: Option<Encryption>,
+    /// How many bytes it may hold, all versions together.
+    #[serde(default)]
+    pub quota: Option<u64>,
+    /// Whether it is being looked through before its deletion: no new object begins.
+    pub deleting: bool,
+}
+
+impl Bucket {
+    /// Its incarnation.
+    pub fn id(&self) -> BucketId {
+        BucketId::from_u64(self.id)
+    }
+}
+
+impl State {
+    pub(crate) fn set(&mut self, name: &str, set: impl FnOnce(&mut Bucket)) -> Result<(), Refusal> {
+        set(self.living_bucket(name)?);
+        Ok(())
+    }
+
+    pub(crate) fn create_bucket(
+        &mut self,
+        epoch: Epoch,
+        name: &str,
+        created_ms: u64,
+    ) -> Result<(), Refusal> {
+        if self.buckets.contains_key(name) {
+            return Err(Refusal::BucketExists);
+        }
+        let bucket = Bucket {
+            id: epoch.as_u64(),
+            created_ms,
+            versioning: Versioning::Off,
+            tags: Vec::new(),
+            policy: None,
+            encryption: None,
+            quota: None,
+            deleting: false,
+        };
+        self.buckets.insert(name.to_owned(), bucket);
+        Ok(())
+    }
+
+    pub(crate) fn incarnation(&mut self, name: &str, id: u64) -> Result<&mut Bucket, Refusal> {
+        self.buckets
+            .get_mut(name)
+            .filter(|bucket| bucket.id == id)
+            .ok_or(Refusal::NoSuchBucket)
+    }
+
+    fn living_bucket(&mut self, name: &str) -> Result<&mut Bucket, Refusal> {
+        let bucket = self.buckets.get_mut(name).ok_or(Refusal::NoSuchBucket)?;
+        if bucket.deleting {
+            Err(Refusal::BucketDeleting)
+        } else {
+            Ok(bucket)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+
+    fn create(name: &str) -> Command {
+        Command::CreateBucket {
+            name: name.into(),
+            created_ms: 1,
+        }
+    }
+
+    #[test]
+    fn a_bucket_made_again_is_another_one() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let id = state.buckets["abc"].id();
+        assert_eq!(state.apply(6, &create("abc")), Err(Refusal::BucketExists));
+        let id_packed = id.as_u64();
+        state
+            .apply(
+                7,
+                &Command::BeginDeleteBucket {
+                    name: "abc".into(),
+                    id: id_packed,
+                },
+            )
+            .unwrap();
+        let tags = Command::SetBucketTags {
+            name: "abc".into(),
+            tags: Vec::new(),
+        };
+        assert_eq!(state.apply(8, &tags), Err(Refusal::BucketDeleting));
+        let end = Command::EndDeleteBucket {
+            name: "abc".into(),
+            id: id_packed,
+            empty: true,
+        };
+        state.apply(9, &end).unwrap();
+        assert_eq!(state.apply(10, &end), Err(Refusal::NoSuchBucket));
+        state.apply(11, &create("abc")).unwrap();
+        assert_ne!(state.buckets["abc"].id(), id);
+    }
+}
