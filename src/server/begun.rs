@@ -6,9 +6,10 @@ use ledger::{ClusterSecret, Credential, Ledger};
 use store::{Nobody, Store};
 use tokio::task::spawn_blocking;
 use types::NodeId;
+use upkeep::Follower;
 
 use crate::assemble::Error;
-use crate::cluster::{Follower, Ties};
+use crate::cluster::Ties;
 use crate::config::Config;
 use crate::form::{FormError, Formed, form};
 use crate::intent;

@@ -5,7 +5,6 @@
 mod begin;
 mod clocks;
 mod facts;
-mod follow;
 mod found;
 mod growth;
 mod holders;
@@ -36,7 +35,6 @@ use crate::root_key::RootKey;
 pub use begin::ClusterError;
 pub(crate) use begin::begin;
 pub(crate) use facts::{clock_ms, drive_fact};
-pub(crate) use follow::Follower;
 use found::Founder;
 pub(crate) use growth::known_to_all;
 pub(crate) use links::LedgerWire;

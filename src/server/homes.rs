@@ -9,6 +9,7 @@ use members::DriveFact;
 use store::Store;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use types::Slot;
+use upkeep::relocate;
 
 use crate::cluster::clock_ms;
 use crate::config::PoolOrder;
@@ -165,29 +166,4 @@ async fn give_homes(
         tracing::info!(slots = count, "slots move to other pools");
     }
     Ok(())
-}
-
-/// Says whether something was moved.
-async fn relocate(ledger: &Ledger, store: &Store) -> Result<bool, ProposeError> {
-    let moves = store.relocate(&|| !ledger.view().pools.rest()).await;
-    if moves.keys + moves.left > 0 {
-        tracing::info!(
-            moved = moves.keys,
-            left = moves.left,
-            "keys move to other pools"
-        );
-    }
-    if moves.ended.is_empty() {
-        return Ok(moves.keys > 0);
-    }
-    let ended = moves
-        .ended
-        .iter()
-        .map(|(slot, grant)| (slot.number(), grant.as_u64()));
-    let slots: Vec<(u16, u64)> = ended.collect();
-    let count = slots.len();
-    let change = PoolChange::EndMove { slots };
-    ledger.propose(Command::Pools(change)).await?;
-    tracing::info!(slots = count, "slots have left their old pools");
-    Ok(true)
 }

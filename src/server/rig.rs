@@ -19,8 +19,8 @@ use tikv_jemallocator::Jemalloc;
 use types::{
     BucketId, ByteRange, Etag, NodeId, ObjectKey, Order, Slot, StartId, StorageClass, Timestamp,
 };
+use upkeep::Follower;
 
-use crate::cluster::Follower;
 use crate::config::{Environment, load};
 use crate::form::{Formed, form};
 use crate::intent::{joining, seat_drives};

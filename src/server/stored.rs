@@ -3,21 +3,13 @@
 use std::sync::Arc;
 
 use drive::Drive;
-use ledger::{Ledger, Pools};
+use ledger::Ledger;
 use seal::Binder;
-use store::{Holders, Home, SetConfig, Store};
+use store::{Holders, SetConfig, Store};
+use upkeep::homes_of;
 
 use crate::form::{Formed, Set};
 use crate::seat::Seat;
-
-/// Where the keys of each slot are, in the store's words.
-pub(crate) fn homes_of(pools: &Pools) -> Vec<Home> {
-    let home = |(slot, pool): (u16, &u16)| Home {
-        pool: *pool,
-        from: pools.moves.get(&slot).copied(),
-    };
-    (0..).zip(&pools.homes).map(home).collect()
-}
 
 /// Opens the store, which knows where all slots are at home. It holds none of them yet.
 pub(crate) fn open_store(formed: &Formed, ledger: &Ledger, holders: Arc<dyn Holders>) -> Store {

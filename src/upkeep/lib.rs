@@ -1,11 +1,15 @@
 //! What keeps a node's data whole by itself: hints are healed at once, a recount finds what hints
-//! do not tell, a scrub reads every shard again and again.
+//! do not tell, a scrub reads every shard again and again. And what keeps store and ledger in step: leases,
+//! the homes of slots, the end of buckets.
 //!
-//! All of it is the holder's own commit (commit rule 11); this room only says when, and how fast.
+//! Every repair is the holder's own commit (commit rule 11); this room only says when, and how fast.
 //! It must not know drives, quorums or the wire.
 
 mod expiry;
+mod follow;
 mod holdings;
+mod homes;
+mod lessor;
 mod pace;
 mod pages;
 mod recount;
@@ -15,7 +19,10 @@ mod stats;
 mod treatment;
 mod upkeep;
 
+pub use follow::Follower;
 pub use holdings::holdings;
+pub use homes::{homes_of, relocate};
+pub use lessor::grant_slots;
 pub use pace::{Pace, Paces};
 pub use rewrap::Rewrapper;
 pub use stats::UpkeepStats;

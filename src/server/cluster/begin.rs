@@ -13,9 +13,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use types::{DeploymentId, NodeId};
+use upkeep::Follower;
 
 use crate::begun::Begun;
-use crate::cluster::follow::Follower;
 use crate::cluster::found::{FoundError, Founder};
 use crate::cluster::holders::Router;
 use crate::cluster::letters::Founding;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use drive::{Fence, Formatted, MetaWrite, RowsRequest, Settles, Want};
 use store::Versioning;
 use types::{DeploymentId, Epoch, Geometry, NodeId, Order, Slot, StartId};
+use upkeep::Follower;
 
 use super::*;
-use crate::cluster::Follower;
 use crate::config::Endpoint;
 use crate::rig::{DRIVES, Node, bucket, content, key};
 

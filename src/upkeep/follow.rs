@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use tokio::time::interval;
 use types::{NodeId, Slot, StartId};
 
-use crate::stored::homes_of;
+use crate::homes::homes_of;
 
 /// How often leases are looked at that drives may have refused.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// What the store was told last.
-pub(crate) struct Follower {
+pub struct Follower {
     me: NodeId,
     start: StartId,
     leases: Vec<Lease>,
@@ -23,7 +23,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// For a process that the store knows nothing of yet.
-    pub(crate) fn new(me: NodeId, start: StartId) -> Self {
+    pub fn new(me: NodeId, start: StartId) -> Self {
         Self {
             me,
             start,
@@ -33,7 +33,7 @@ impl Follower {
 
     /// Tells what has changed. The leases come first: an admission raises the fence of whatever lease
     /// the store takes for its own.
-    pub(crate) fn tell(&mut self, state: &State, store: &Store) {
+    pub fn tell(&mut self, state: &State, store: &Store) {
         // A lease is good for the homes that were told before it.
         store.set_homes(&homes_of(&state.pools));
         for (slot, lease) in (0..).zip(&state.leases) {
@@ -52,12 +52,7 @@ impl Follower {
     }
 
     /// Tells all that is to come. `told` says up to which entry the store knows.
-    pub(crate) async fn run(
-        mut self,
-        ledger: Arc<Ledger>,
-        store: Arc<Store>,
-        told: watch::Sender<u64>,
-    ) {
+    pub async fn run(mut self, ledger: Arc<Ledger>, store: Arc<Store>, told: watch::Sender<u64>) {
         let mut changes = ledger.changes();
         let mut ticks = interval(LOOK_EVERY);
         loop {
