@@ -48,6 +48,9 @@ pub struct Bucket {
     pub quota: Option<u64>,
     /// Whether it is being looked through before its deletion: no new object begins.
     pub deleting: bool,
+    /// The entry since which it is, packed.
+    #[serde(default)]
+    pub closed: u64,
 }
 
 impl Bucket {
@@ -81,12 +84,49 @@ impl State {
             encryption: None,
             quota: None,
             deleting: false,
+            closed: 0,
         };
         self.buckets.insert(name.to_owned(), bucket);
         Ok(())
     }
 
-    pub(crate) fn incarnation(&mut self, name: &str, id: u64) -> Result<&mut Bucket, Refusal> {
+    pub(crate) fn close_bucket(
+        &mut self,
+        epoch: Epoch,
+        name: &str,
+        id: u64,
+    ) -> Result<(), Refusal> {
+        let bucket = self.incarnation(name, id)?;
+        if !bucket.deleting {
+            (bucket.deleting, bucket.closed) = (true, epoch.as_u64());
+        }
+        Ok(())
+    }
+
+    /// What was found in a bucket counts only if it was closed all the time `since`.
+    pub(crate) fn end_bucket(
+        &mut self,
+        name: &str,
+        id: u64,
+        empty: bool,
+        since: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let bucket = self.incarnation(name, id)?;
+        if since.is_some_and(|since| !bucket.deleting || bucket.closed > since) {
+            return if empty {
+                Err(Refusal::Overtaken)
+            } else {
+                Ok(())
+            };
+        }
+        bucket.deleting = false;
+        if empty {
+            self.buckets.remove(name);
+        }
+        Ok(())
+    }
+
+    fn incarnation(&mut self, name: &str, id: u64) -> Result<&mut Bucket, Refusal> {
         self.buckets
             .get_mut(name)
             .filter(|bucket| bucket.id == id)
@@ -115,6 +155,31 @@ mod tests {
         }
     }
 
+    /// Fails if one deletion opens the bucket again, and another one takes it away with what was written then.
+    #[test]
+    fn a_bucket_that_was_open_in_between_is_not_known_to_be_empty() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let close =
+            |state: &mut State, index| state.close_bucket(Epoch::new(0, index), "abc", 5).unwrap();
+        close(&mut state, 6);
+        close(&mut state, 7);
+        state.end_bucket("abc", 5, false, Some(7)).unwrap();
+        assert_eq!(
+            state.end_bucket("abc", 5, true, Some(6)),
+            Err(Refusal::Overtaken)
+        );
+        close(&mut state, 10);
+        assert_eq!(
+            state.end_bucket("abc", 5, true, Some(6)),
+            Err(Refusal::Overtaken)
+        );
+        state.end_bucket("abc", 5, false, Some(6)).unwrap();
+        close(&mut state, 13);
+        state.end_bucket("abc", 5, true, Some(10)).unwrap();
+        assert!(state.buckets.is_empty());
+    }
+
     #[test]
     fn a_bucket_made_again_is_another_one() {
         let mut state = State::default();
@@ -140,6 +205,7 @@ mod tests {
             name: "abc".into(),
             id: id_packed,
             empty: true,
+            since: Some(7),
         };
         state.apply(9, &end).unwrap();
         assert_eq!(state.apply(10, &end), Err(Refusal::NoSuchBucket));

@@ -82,6 +82,9 @@ pub enum Command {
         id: u64,
         /// Whether it was empty.
         empty: bool,
+        /// The entry after which it was looked through, packed. Old entries do not say.
+        #[serde(default)]
+        since: Option<u64>,
     },
     /// Versioning is switched on or suspended.
     SetVersioning {

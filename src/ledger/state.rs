@@ -152,17 +152,13 @@ impl State {
             Command::CreateBucket { name, created_ms } => {
                 self.create_bucket(epoch, name, *created_ms)
             }
-            Command::BeginDeleteBucket { name, id } => {
-                self.incarnation(name, *id)?.deleting = true;
-                Ok(())
-            }
-            Command::EndDeleteBucket { name, id, empty } => {
-                self.incarnation(name, *id)?.deleting = false;
-                if *empty {
-                    self.buckets.remove(name);
-                }
-                Ok(())
-            }
+            Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id),
+            Command::EndDeleteBucket {
+                name,
+                id,
+                empty,
+                since,
+            } => self.end_bucket(name, *id, *empty, *since),
             Command::SetVersioning { name, versioning } => {
                 self.set(name, |bucket| bucket.versioning = *versioning)
             }

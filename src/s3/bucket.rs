@@ -7,8 +7,9 @@ use s3wire::{
     Encryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket, OnBucket, S3Error,
     TagSet, Tagged,
 };
-use store::{ListRequest, Properties, VersionsRequest};
-use types::{BucketId, BucketName, Timestamp};
+use store::Properties;
+use types::{BucketName, Timestamp};
+use upkeep::{DeleteBucketError, delete_bucket};
 
 use crate::answer::Answer;
 use crate::door::{Call, Door};
@@ -70,44 +71,12 @@ pub(crate) fn head(door: &Door, op: &OnBucket, call: &Call) -> Result<Answer, S3
 /// Deletes a bucket: no new object begins, then it is looked through, then it is gone or back.
 pub(crate) async fn delete(door: &Door, op: &OnBucket, call: &Call) -> Result<Answer, S3Error> {
     let bucket = call.bucket(&op.bucket)?;
-    let (id, versioning) = (bucket.id(), bucket.versioning);
-    // Most that are asked to go are full: their writers need not be stopped to find that out.
-    if !is_empty(door, id).await? {
-        return Err(not_empty(versioning));
-    }
-    let name = op.bucket.as_str().to_owned();
-    let propose = async |command| {
-        door.ledger
-            .propose(command)
-            .await
-            .map_err(|e| of_ledger(&e))
-    };
-    let begin = Command::BeginDeleteBucket {
-        name: name.clone(),
-        id: id.as_u64(),
-    };
-    propose(begin).await?;
-    // Requests that saw the bucket alive are still under way; what they write is found.
-    let drained = door.store.drain(id).await.map_err(|error| of_store(&error));
-    let found = match drained {
-        Ok(()) => is_empty(door, id).await,
-        Err(error) => Err(error),
-    };
-    let found = match found {
-        Ok(true) => forget_uploads(door, id, call.now).await,
-        found => found,
-    };
-    let empty = matches!(found, Ok(true));
-    propose(Command::EndDeleteBucket {
-        name,
-        id: id.as_u64(),
-        empty,
-    })
-    .await?;
-    match found {
-        Ok(true) => Ok(Answer::empty(StatusCode::NO_CONTENT)),
-        Ok(false) => Err(not_empty(versioning)),
-        Err(error) => Err(error),
+    let (ledger, store) = (&door.ledger, &door.store);
+    match delete_bucket(ledger, store, op.bucket.as_str(), bucket.id(), call.now).await {
+        Ok(()) => Ok(Answer::empty(StatusCode::NO_CONTENT)),
+        Err(DeleteBucketError::NotEmpty) => Err(not_empty(bucket.versioning)),
+        Err(DeleteBucketError::Store(error)) => Err(of_store(&error)),
+        Err(DeleteBucketError::Ledger(error)) => Err(of_ledger(&error)),
     }
 }
 
@@ -120,34 +89,6 @@ fn not_empty(versioning: Versioning) -> S3Error {
              bucket.",
         ),
     }
-}
-
-/// Gives up the uploads that a bucket leaves behind. Then it is empty.
-async fn forget_uploads(door: &Door, bucket: BucketId, now: Timestamp) -> Result<bool, S3Error> {
-    let given_up = door.store.abort_uploads(bucket, now).await;
-    given_up.map(|_| true).map_err(|error| of_store(&error))
-}
-
-/// Whether nothing is left, not even an old version or a delete marker. Uploads that were never
-/// completed do not count, as in S3.
-async fn is_empty(door: &Door, bucket: BucketId) -> Result<bool, S3Error> {
-    let keys = ListRequest {
-        bucket,
-        prefix: String::new(),
-        after: None,
-        delimiter: None,
-        entries_max: 1,
-    };
-    let request = VersionsRequest {
-        keys,
-        after_version: None,
-    };
-    let page = door
-        .store
-        .list_versions(&request)
-        .await
-        .map_err(|error| of_store(&error))?;
-    Ok(page.entries.is_empty())
 }
 
 pub(crate) fn location(door: &Door, op: &OnBucket, call: &Call) -> Result<Answer, S3Error> {

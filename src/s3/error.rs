@@ -31,7 +31,9 @@ pub(crate) fn of_ledger(error: &ledger::ProposeError) -> S3Error {
     match error {
         ProposeError::Refused(Refusal::BucketExists) => ErrorCode::BucketAlreadyOwnedByYou.into(),
         ProposeError::Refused(Refusal::NoSuchBucket) => ErrorCode::NoSuchBucket.into(),
-        ProposeError::Refused(Refusal::BucketDeleting) => ErrorCode::OperationAborted.into(),
+        ProposeError::Refused(Refusal::BucketDeleting | Refusal::Overtaken) => {
+            ErrorCode::OperationAborted.into()
+        }
         ProposeError::Refused(refusal) => {
             tracing::error!(%refusal, "a change of intent was refused");
             ErrorCode::InternalError.into()

@@ -436,6 +436,7 @@ impl Chores {
             clock_ms: cluster::clock_ms,
         };
         ushers.spawn(rewrapper.run());
+        ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
         ushers.spawn(homes::keep(formed, ledger, store, drives));
         Self {
             upkeep,

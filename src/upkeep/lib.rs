@@ -5,6 +5,7 @@
 //! Every repair is the holder's own commit (commit rule 11); this room only says when, and how fast.
 //! It must not know drives, quorums or the wire.
 
+mod buckets;
 mod expiry;
 mod follow;
 mod holdings;
@@ -19,6 +20,7 @@ mod stats;
 mod treatment;
 mod upkeep;
 
+pub use buckets::{DeleteBucketError, delete_bucket, reopen_buckets, takes_objects};
 pub use follow::Follower;
 pub use holdings::holdings;
 pub use homes::{homes_of, relocate};

@@ -11,7 +11,7 @@ use members::{Members, Post};
 use peer::{Answer, Answers, CallError, Peers, Refusal, Service};
 use store::Store;
 use tokio::sync::Semaphore;
-use types::{BucketId, NodeId};
+use types::NodeId;
 
 /// Gossip that waits to be sent; more is dropped, since newer gossip says it all again.
 const POSTS_MAX: usize = 64;
@@ -69,26 +69,12 @@ impl Answers for StoreAnswers {
             // Its bucket is entered now, so that a deletion of that either is seen here or waits for this.
             let errand = store.receive(request);
             if let Some(bucket) = errand.bucket()
-                && !takes_objects(&ledger, bucket).await
+                && !upkeep::takes_objects(&ledger, bucket).await
             {
                 return Err(Refusal("the bucket takes no objects".to_owned()));
             }
             Ok(store.answer(errand).await)
         })
-    }
-}
-
-/// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
-/// this node knows.
-async fn takes_objects(ledger: &Ledger, id: BucketId) -> bool {
-    let find = || {
-        let state = ledger.view();
-        let bucket = state.buckets.values().find(|bucket| bucket.id() == id);
-        bucket.map(|bucket| !bucket.deleting)
-    };
-    match find() {
-        Some(lives) => lives,
-        None => ledger.barrier().await.is_ok() && find() == Some(true),
     }
 }
 

@@ -207,22 +207,13 @@ fn stats(race: &Race, paces: &Paces, size: u64) -> Value {
 
 /// Deletes a bucket and all that is in it.
 async fn clear(race: &Race, name: &str, bucket: BucketId) -> Result<(), String> {
-    let (name, id) = (name.to_owned(), bucket.as_u64());
-    let begin = Command::BeginDeleteBucket {
-        name: name.clone(),
-        id,
-    };
-    let begun = race.node.ledger.propose(begin).await;
-    begun.map_err(|error| error.to_string())?;
-    let emptied = empty(&race.node.store, bucket).await;
-    let end = Command::EndDeleteBucket {
-        name,
-        id,
-        empty: emptied.is_ok(),
-    };
-    let ended = race.node.ledger.propose(end).await;
-    ended.map_err(|error| error.to_string())?;
-    emptied.map_err(|error| error.to_string())
+    let (ledger, store) = (&race.node.ledger, &race.node.store);
+    empty(store, bucket)
+        .await
+        .map_err(|error| error.to_string())?;
+    let now = Timestamp::from_millis(clock_ms());
+    let deleted = upkeep::delete_bucket(ledger, store, name, bucket, now).await;
+    deleted.map_err(|error| error.to_string())
 }
 
 async fn empty(store: &Store, bucket: BucketId) -> Result<(), store::Error> {

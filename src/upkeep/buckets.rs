@@ -1,0 +1,120 @@
+//! The end of a bucket: the ledger closes it, all holders drain it, it is looked through, and then it is gone or back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledger::{Command, Ledger, ProposeError};
+use store::{ListRequest, Store, VersionsRequest};
+use tokio::time::sleep;
+use types::{BucketId, Timestamp};
+
+/// A deletion that has kept its bucket closed for so long was given up, or died with its process.
+const CLOSED_MAX: Duration = Duration::from_secs(60);
+
+/// Why a bucket was not deleted, or is not known to be.
+#[derive(Debug, thiserror::Error)]
+pub enum DeleteBucketError {
+    /// It holds a version or a delete marker.
+    #[error("the bucket is not empty")]
+    NotEmpty,
+    /// It could not be drained or looked through.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    /// The ledger refused, or did not answer.
+    #[error(transparent)]
+    Ledger(#[from] ProposeError),
+}
+
+/// Deletes an empty bucket. Uploads that were never completed do not count, as in S3, and are given up.
+pub async fn delete_bucket(
+    ledger: &Ledger,
+    store: &Store,
+    name: &str,
+    id: BucketId,
+    now: Timestamp,
+) -> Result<(), DeleteBucketError> {
+    // Most that are asked to go are full: their writers need not be stopped to find that out.
+    check_empty(store, id).await?;
+    let begin = Command::BeginDeleteBucket {
+        name: name.to_owned(),
+        id: id.as_u64(),
+    };
+    let since = ledger.propose(begin).await?.as_u64();
+    let found = async {
+        // Requests that saw the bucket alive are still under way; what they write is found.
+        store.drain(id).await?;
+        check_empty(store, id).await?;
+        store.abort_uploads(id, now).await?;
+        Ok(())
+    };
+    let found = found.await;
+    ledger.propose(end(name, id, found.is_ok(), since)).await?;
+    found
+}
+
+fn end(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
+    Command::EndDeleteBucket {
+        name: name.to_owned(),
+        id: id.as_u64(),
+        empty,
+        since: Some(since),
+    }
+}
+
+async fn check_empty(store: &Store, bucket: BucketId) -> Result<(), DeleteBucketError> {
+    let keys = ListRequest {
+        bucket,
+        prefix: String::new(),
+        after: None,
+        delimiter: None,
+        entries_max: 1,
+    };
+    let request = VersionsRequest {
+        keys,
+        after_version: None,
+    };
+    match store.list_versions(&request).await?.entries.is_empty() {
+        true => Ok(()),
+        false => Err(DeleteBucketError::NotEmpty),
+    }
+}
+
+/// Opens the buckets again whose deletion nobody ends, whenever this node leads. Never ends.
+pub async fn reopen_buckets(ledger: Arc<Ledger>) {
+    let mut before = BTreeSet::new();
+    loop {
+        let state = ledger.view();
+        let mut closed = BTreeSet::new();
+        for (name, bucket) in state.buckets.iter().filter(|(_, bucket)| bucket.deleting) {
+            closed.insert(bucket.closed);
+            if before.contains(&bucket.closed) && ledger.leads() {
+                let opened = ledger
+                    .propose(end(name, bucket.id(), false, bucket.closed))
+                    .await;
+                tracing::warn!(
+                    bucket = name,
+                    opened = opened.is_ok(),
+                    "a deletion was not ended"
+                );
+            }
+        }
+        drop(state);
+        before = closed;
+        sleep(CLOSED_MAX).await;
+    }
+}
+
+/// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
+/// this node knows.
+pub async fn takes_objects(ledger: &Ledger, id: BucketId) -> bool {
+    let find = || {
+        let state = ledger.view();
+        let bucket = state.buckets.values().find(|bucket| bucket.id() == id);
+        bucket.map(|bucket| !bucket.deleting)
+    };
+    match find() {
+        Some(lives) => lives,
+        None => ledger.barrier().await.is_ok() && find() == Some(true),
+    }
+}
