@@ -261,6 +261,7 @@ pub(crate) fn of_ledger(error: &ProposeError) -> S3Error {
         Refusal::BucketExists => ErrorCode::BucketAlreadyOwnedByYou,
         Refusal::NoSuchBucket => ErrorCode::NoSuchBucket,
         Refusal::BucketDeleting => ErrorCode::OperationAborted,
+        Refusal::BucketsFull => ErrorCode::TooManyBuckets,
         Refusal::NoOtherPool => {
             let message = "There is no such pool, or no other one that takes its objects.";
             return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);

@@ -6,6 +6,11 @@ use types::{BucketId, Epoch};
 use crate::refusal::Refusal;
 use crate::state::State;
 
+/// What all buckets may take of a snapshot, which is one record of a drive: 12 MiB, half of it for identities.
+const LEN_MAX: usize = 5 << 20;
+/// What one takes beside its texts.
+const BARE_LEN: usize = 200;
+
 /// A bucket's versioning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Versioning {
@@ -58,11 +63,36 @@ impl Bucket {
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
     }
+
+    /// Its bytes in a snapshot, or a few more.
+    fn len(&self, name: &str) -> usize {
+        let key = match &self.encryption {
+            Some(Encryption::Named(key)) => key.as_ref(),
+            _ => None,
+        };
+        let tags = self.tags.iter().flat_map(|(name, value)| [name, value]);
+        let quoted = |text| serde_json::to_vec(text).map_or(0, |text| text.len() + 2);
+        let texts = tags.chain(&self.policy).chain(key);
+        BARE_LEN + name.len() + texts.map(quoted).sum::<usize>()
+    }
 }
 
 impl State {
     pub(crate) fn set(&mut self, name: &str, set: impl FnOnce(&mut Bucket)) -> Result<(), Refusal> {
-        set(self.living_bucket(name)?);
+        let mut bucket = self.living_bucket(name)?.clone();
+        set(&mut bucket);
+        self.keep_bucket(name, bucket)
+    }
+
+    /// What does not grow is always taken.
+    fn keep_bucket(&mut self, name: &str, bucket: Bucket) -> Result<(), Refusal> {
+        let before = self.buckets.get(name).map_or(0, |before| before.len(name));
+        let more = bucket.len(name).saturating_sub(before);
+        let lens = self.buckets.iter().map(|(name, bucket)| bucket.len(name));
+        if more > 0 && lens.sum::<usize>() + more > LEN_MAX {
+            return Err(Refusal::BucketsFull);
+        }
+        self.buckets.insert(name.to_owned(), bucket);
         Ok(())
     }
 
@@ -86,8 +116,7 @@ impl State {
             deleting: false,
             closed: 0,
         };
-        self.buckets.insert(name.to_owned(), bucket);
-        Ok(())
+        self.keep_bucket(name, bucket)
     }
 
     pub(crate) fn close_bucket(
@@ -153,6 +182,20 @@ mod tests {
             name: name.into(),
             created_ms: 1,
         }
+    }
+
+    #[test]
+    fn buckets_never_outgrow_a_snapshot() {
+        let mut state = State::default();
+        let mut grow = |number: u64| {
+            state.apply(number, &create(&number.to_string()))?;
+            state.set(&number.to_string(), |bucket| {
+                bucket.policy = Some("\"".repeat(100_000))
+            })
+        };
+        assert_eq!((0..100).try_for_each(&mut grow), Err(Refusal::BucketsFull));
+        assert!(serde_json::to_vec(&state.buckets).unwrap().len() <= LEN_MAX);
+        state.set("0", |bucket| bucket.policy = None).unwrap();
     }
 
     /// Fails if one deletion opens the bucket again, and another one takes it away with what was written then.

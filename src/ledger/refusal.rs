@@ -17,6 +17,11 @@ pub enum Refusal {
     /// The bucket is being deleted.
     #[error("the bucket is being deleted")]
     BucketDeleting,
+    /// Buckets, with their policies and tags, take as much as they may.
+    #[error(
+        "Buckets, with their policies and tags, take all the room that the ledger has for them. Remove some first."
+    )]
+    BucketsFull,
     /// The environment's credential was superseded earlier.
     #[error("the credential was superseded")]
     Superseded,

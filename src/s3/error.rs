@@ -34,6 +34,9 @@ pub(crate) fn of_ledger(error: &ledger::ProposeError) -> S3Error {
         ProposeError::Refused(Refusal::BucketDeleting | Refusal::Overtaken) => {
             ErrorCode::OperationAborted.into()
         }
+        ProposeError::Refused(full @ Refusal::BucketsFull) => {
+            S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
+        }
         ProposeError::Refused(refusal) => {
             tracing::error!(%refusal, "a change of intent was refused");
             ErrorCode::InternalError.into()
