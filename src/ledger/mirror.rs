@@ -30,6 +30,10 @@ const AGAIN_STEP: Duration = Duration::from_millis(50);
 /// afterwards is newer.
 const AWAY_MAX: u64 = 1 << 28;
 
+/// The first record that is written after opening. Once a majority has it, the next opening counts on from above all that
+/// this one writes, even if that reaches one drive alone.
+const OPENED: &str = "opened";
+
 /// A name and what a drive keeps under it.
 pub(crate) type Stored = (Bytes, Bytes);
 
@@ -72,7 +76,7 @@ pub(crate) enum Others {
 pub(crate) struct Change {
     /// The name, after the common prefix.
     pub(crate) name: String,
-    /// The content, or `None` to remove the record.
+    /// The content, or `None` to remove the record: then a drive that is away may bring it back.
     pub(crate) content: Option<Vec<u8>>,
 }
 
@@ -90,6 +94,8 @@ pub(crate) struct Mirror {
     drives: Vec<Arc<dyn Drive>>,
     sealer: Sealer,
     sequence: u64,
+    /// Whether a majority knows from where the sequence counts.
+    opened: bool,
     /// Drives that this began with when there were no records: they took all there are, whether or not they
     /// have a vote on objects yet.
     trusted: BTreeSet<DriveId>,
@@ -202,6 +208,7 @@ impl Mirror {
             drives,
             sealer,
             sequence,
+            opened: sequence == AWAY_MAX,
             trusted,
             patient: false,
         };
@@ -213,7 +220,7 @@ impl Mirror {
         let records = newest
             .iter()
             .map(|(key, (_, content))| (name(key), content.clone()));
-        Ok((mirror, records.collect()))
+        Ok((mirror, records.filter(|(name, _)| name != OPENED).collect()))
     }
 
     /// Removes every record, readable or not, and begins with none.
@@ -285,6 +292,15 @@ impl Mirror {
 
     /// Writes records, all or nothing on each drive. Durable on a majority on return.
     pub(crate) async fn write(&mut self, changes: &[Change]) -> Result<(), Error> {
+        if !self.opened {
+            let (name, content) = (OPENED.to_owned(), Some(Vec::new()));
+            self.write_once(&[Change { name, content }]).await?;
+            self.opened = true;
+        }
+        self.write_once(changes).await
+    }
+
+    async fn write_once(&mut self, changes: &[Change]) -> Result<(), Error> {
         self.sequence += 1;
         let mut writes = Vec::with_capacity(changes.len());
         for change in changes {

@@ -45,9 +45,11 @@ type Failure = StorageError<u64>;
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+/// The index behind the last entry. That entries were removed is not known to a drive that was away: it brings them back.
+const END: &str = "end";
 const SNAPSHOT: &str = "snapshot";
 const ENTRY: &str = "log/";
-/// Is there as long as this node does not know what it may have promised before it lost its records.
+/// Holds 1 as long as this node does not know what it may have promised before it lost its records.
 const NEWCOMER: &str = "newcomer";
 
 fn entry_name(index: u64) -> String {
@@ -101,13 +103,14 @@ fn read_log(records: &Records) -> Result<Log, Error> {
         purged: one(records, PURGED)?,
     };
     let first = log.purged.map_or(0, |purged| purged.index + 1);
+    let end = one(records, END)?.unwrap_or(u64::MAX);
     for (name, content) in records.range(ENTRY.to_owned()..) {
         if !name.starts_with(ENTRY) {
             break;
         }
         let entry: Entry<TypeConfig> =
             serde_json::from_slice(content).map_err(|_| Error::Lacks("a log entry"))?;
-        if entry.log_id.index >= first {
+        if (first..end).contains(&entry.log_id.index) {
             log.entries.insert(entry.log_id.index, entry);
         }
     }
@@ -145,6 +148,17 @@ impl LogStore {
         let log = self.log.read();
         let last = log.entries.values().next_back().map(|entry| entry.log_id);
         last.or(log.purged)
+    }
+
+    /// Removes entries from the drives, and writes what says so.
+    async fn remove(&self, indexes: impl RangeBounds<u64>, note: Change) -> Result<(), Failure> {
+        let remove = |(index, _): (&u64, _)| Change {
+            name: entry_name(*index),
+            content: None,
+        };
+        let mut changes = vec![note];
+        changes.extend(self.log.read().entries.range(indexes).map(remove));
+        self.write(changes).await
     }
 
     async fn write(&self, changes: Vec<Change>) -> Result<(), Failure> {
@@ -212,9 +226,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry<TypeConfig>> = entries.into_iter().collect();
-        let mut changes = Vec::with_capacity(entries.len() + 1);
+        let mut changes = Vec::with_capacity(entries.len() + 2);
         for entry in &entries {
             changes.push(change(&entry_name(entry.log_id.index), entry)?);
+        }
+        if let Some(last) = entries.last() {
+            changes.push(change(END, &(last.log_id.index + 1))?);
         }
         let committed = self.log.read().committed;
         if let Some(committed) = committed {
@@ -231,18 +248,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate(&mut self, from: LogId<u64>) -> Result<(), Failure> {
-        let gone: Vec<u64> = self
-            .log
-            .read()
-            .entries
-            .range(from.index..)
-            .map(|(at, _)| *at)
-            .collect();
-        let remove = |index: &u64| Change {
-            name: entry_name(*index),
-            content: None,
-        };
-        self.write(gone.iter().map(remove).collect()).await?;
+        self.remove(from.index.., change(END, &from.index)?).await?;
         self.log
             .write()
             .entries
@@ -251,20 +257,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, through: LogId<u64>) -> Result<(), Failure> {
-        let gone: Vec<u64> = self
-            .log
-            .read()
-            .entries
-            .range(..=through.index)
-            .map(|(at, _)| *at)
-            .collect();
-        let remove = |index: &u64| Change {
-            name: entry_name(*index),
-            content: None,
-        };
-        let mut changes: Vec<Change> = gone.iter().map(remove).collect();
-        changes.push(change(PURGED, &through)?);
-        self.write(changes).await?;
+        self.remove(..=through.index, change(PURGED, &through)?)
+            .await?;
         let mut log = self.log.write();
         log.purged = Some(through);
         log.entries.retain(|index, _| *index > through.index);
@@ -394,7 +388,7 @@ impl Machine {
     pub(crate) async fn note_newcomer(&self, newcomer: bool) -> Result<(), Error> {
         let note = Change {
             name: NEWCOMER.to_owned(),
-            content: newcomer.then(|| vec![1]),
+            content: Some(vec![u8::from(newcomer)]),
         };
         mirror::write(&self.mirror, &[note], || true)
             .await
@@ -522,7 +516,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
 /// Whether these are the records of a node that may have forgotten what it promised: it has none, or
 /// lost them and did not catch up since.
 pub(crate) fn is_newcomer(records: &Records) -> bool {
-    records.is_empty() || records.contains_key(NEWCOMER)
+    let noted = records.get(NEWCOMER).is_some_and(|note| *note == [1]);
+    noted || records.keys().all(|name| name == NEWCOMER)
 }
 
 /// Opens log and state machine on the same records.

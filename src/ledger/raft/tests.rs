@@ -1,19 +1,23 @@
-//! Tests of log and state machine on drives in memory.
+//! Tests of log and state machine on drives in memory, whose power is cut after every call.
+
+use std::collections::BTreeSet;
+
+use drive::{Fault, Identity, Twin};
+use openraft::storage::RaftLogStorageExt;
+use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
+use types::DeploymentId;
 
 use super::*;
 use crate::mirror::Others;
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
-use drive::{Drive, Identity, Twin};
-use openraft::testing::{StoreBuilder, Suite};
-use std::collections::BTreeSet;
-use types::{DeploymentId, DriveId};
 
-struct OnTwins;
+#[derive(Clone)]
+struct Drives([Twin; 3]);
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, ()> for OnTwins {
-    async fn build(&self) -> Result<((), LogStore, Machine), Failure> {
-        let twin = |place: u8| {
+impl Drives {
+    fn new() -> Self {
+        Self([0, 1, 2].map(|place: u8| {
             let identity = Identity {
                 deployment: DeploymentId::from_bytes([7; 16]),
                 drive: DriveId::from_bytes([place + 1; 16]),
@@ -21,18 +25,233 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, ()> for OnTwins {
                 set: 0,
                 place,
             };
-            Arc::new(Twin::new(identity, u64::from(place))) as Arc<dyn Drive>
-        };
-        let sealer = Sealer::new(&ClusterSecret::make().unwrap());
-        let (drives, none) = ((0..3).map(twin).collect(), BTreeSet::new());
-        let opened = Mirror::open(drives, &none, sealer, Others::None).await;
-        let (mirror, records) = opened.map_err(write_failed)?;
-        let (log, machine) = open(mirror, &records).map_err(write_failed)?;
-        Ok(((), log, machine))
+            Twin::new(identity, u64::from(place))
+        }))
+    }
+
+    /// Has these be away, and no others.
+    fn away(&self, places: &[usize]) {
+        self.0.iter().for_each(|twin| twin.mend(Fault::Offline));
+        places
+            .iter()
+            .for_each(|place| self.0[*place].fail(Fault::Offline));
+    }
+
+    /// What a start finds after a power cut.
+    async fn start(&self) -> (Mirror, Records) {
+        self.0.iter().for_each(Twin::crash);
+        let drives = self
+            .0
+            .iter()
+            .map(|twin| Arc::new(twin.clone()) as _)
+            .collect();
+        let sealer = Sealer::new(&ClusterSecret::from_bytes([7; 32]));
+        Mirror::open(drives, &BTreeSet::new(), sealer, Others::None)
+            .await
+            .unwrap()
+    }
+
+    async fn open(&self) -> (LogStore, Machine) {
+        let (mirror, records) = self.start().await;
+        open(mirror, &records).unwrap()
+    }
+}
+
+/// A log or a machine. After each change the power is cut, and the drives must hold what it holds.
+struct Cut<T>(T, Drives);
+
+impl Cut<LogStore> {
+    /// The suite leaves holes in logs, which no start accepts: so records are compared.
+    async fn cut(&self) -> Result<(), Failure> {
+        let (_, mut records) = self.1.start().await;
+        let log = self.0.log.read();
+        assert_eq!(
+            records.remove(VOTE),
+            log.vote.as_ref().map(encode).transpose()?
+        );
+        assert_eq!(
+            records.remove(PURGED),
+            log.purged.as_ref().map(encode).transpose()?
+        );
+        for (index, entry) in &log.entries {
+            assert_eq!(records.remove(&entry_name(*index)), Some(encode(entry)?));
+        }
+        assert!(!records.keys().any(|name| name.starts_with(ENTRY)));
+        Ok(())
+    }
+}
+
+impl RaftLogReader<TypeConfig> for Cut<LogStore> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry<TypeConfig>>, Failure> {
+        self.0.try_get_log_entries(range).await
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for Cut<LogStore> {
+    type LogReader = LogStore;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, Failure> {
+        self.0.get_log_state().await
+    }
+
+    async fn get_log_reader(&mut self) -> LogStore {
+        self.0.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), Failure> {
+        self.0.save_vote(vote).await.and(self.cut().await)
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, Failure> {
+        self.0.read_vote().await
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), Failure> {
+        self.0.save_committed(committed).await.and(self.cut().await)
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, Failure> {
+        self.0.read_committed().await
+    }
+
+    async fn append<I>(&mut self, entries: I, done: LogFlushed<TypeConfig>) -> Result<(), Failure>
+    where
+        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+    {
+        self.0.append(entries, done).await.and(self.cut().await)
+    }
+
+    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), Failure> {
+        self.0.truncate(from).await.and(self.cut().await)
+    }
+
+    async fn purge(&mut self, through: LogId<u64>) -> Result<(), Failure> {
+        self.0.purge(through).await.and(self.cut().await)
+    }
+}
+
+impl Cut<Machine> {
+    /// What was applied since the snapshot is applied again from the log.
+    async fn cut(&self) {
+        let (mirror, records) = self.1.start().await;
+        let started = Machine::new(Arc::new(Mutex::new(mirror)), &records).unwrap();
+        let [found, held] =
+            [&started, &self.0].map(|it| it.stored.read().as_ref().map(|it| it.write().unwrap()));
+        assert_eq!(found, held);
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Cut<Machine> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, Failure> {
+        let built = self.0.build_snapshot().await;
+        self.cut().await;
+        built
+    }
+}
+
+type Bytes = Box<Cursor<Vec<u8>>>;
+
+impl RaftStateMachine<TypeConfig> for Cut<Machine> {
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(
+        &mut self,
+    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), Failure> {
+        self.0.applied_state().await
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, Failure>
+    where
+        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+    {
+        let applied = self.0.apply(entries).await;
+        self.cut().await;
+        applied
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        Self(self.0.clone(), self.1.clone())
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Bytes, Failure> {
+        self.0.begin_receiving_snapshot().await
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<u64, BasicNode>,
+        snapshot: Bytes,
+    ) -> Result<(), Failure> {
+        self.0.install_snapshot(meta, snapshot).await?;
+        self.cut().await;
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, Failure> {
+        self.0.get_current_snapshot().await
+    }
+}
+
+struct OnTwins;
+
+impl StoreBuilder<TypeConfig, Cut<LogStore>, Cut<Machine>, ()> for OnTwins {
+    async fn build(&self) -> Result<((), Cut<LogStore>, Cut<Machine>), Failure> {
+        let drives = Drives::new();
+        let (log, machine) = drives.open().await;
+        Ok(((), Cut(log, drives.clone()), Cut(machine, drives)))
     }
 }
 
 #[test]
 fn the_store_passes_the_suite_of_openraft() {
     Suite::test_all(OnTwins).unwrap();
+}
+
+#[tokio::test]
+async fn a_drive_that_missed_a_removal_brings_nothing_back() {
+    let drives = Drives::new();
+    let (mut log, machine) = drives.open().await;
+    machine.note_newcomer(true).await.unwrap();
+    let entries = (0..4).map(|index| blank_ent(1, 1, index));
+    log.blocking_append(entries).await.unwrap();
+    drives.away(&[2]);
+    machine.note_newcomer(false).await.unwrap();
+    log.truncate(log_id(1, 1, 1)).await.unwrap();
+    log.blocking_append([blank_ent(2, 1, 1)]).await.unwrap();
+    drives.away(&[]);
+    assert_eq!(drives.open().await.0.last(), Some(log_id(2, 1, 1)));
+    assert!(!is_newcomer(&drives.start().await.1));
+}
+
+#[tokio::test]
+async fn what_reached_one_drive_does_not_outdo_the_next_start() {
+    let drives = Drives::new();
+    drives
+        .open()
+        .await
+        .0
+        .save_vote(&Vote::new(1, 1))
+        .await
+        .unwrap();
+    let (mut log, _) = drives.open().await;
+    drives.away(&[1, 2]);
+    for _ in 0..5 {
+        log.save_vote(&Vote::new(2, 1)).await.unwrap_err();
+    }
+    drives.away(&[0]);
+    drives
+        .open()
+        .await
+        .0
+        .save_vote(&Vote::new(3, 1))
+        .await
+        .unwrap();
+    drives.away(&[]);
+    assert_eq!(
+        drives.open().await.0.read_vote().await,
+        Ok(Some(Vote::new(3, 1)))
+    );
 }
