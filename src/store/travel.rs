@@ -261,6 +261,11 @@ pub struct Arrival {
 }
 
 impl Arrival {
+    /// Whether it drains a bucket. Whoever has it answered sees to it first that no new write begins there.
+    pub fn drains(&self) -> bool {
+        matches!(self.errand, Ok(Errand::Drain(_)))
+    }
+
     /// The bucket into which it would put something. Whoever has it answered looks first whether that still
     /// lives: its sender may have looked long ago.
     pub fn bucket(&self) -> Option<BucketId> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ledger::{Command, Ledger, ProposeError};
 use store::{ListRequest, Store, VersionsRequest};
 use tokio::time::sleep;
@@ -105,9 +106,29 @@ pub async fn reopen_buckets(ledger: Arc<Ledger>) {
     }
 }
 
+/// Does an errand of another process, unless the end of a bucket speaks against it. An error says that nothing was done.
+pub async fn answer_errand(
+    ledger: &Ledger,
+    store: &Store,
+    errand: Bytes,
+) -> Result<Bytes, &'static str> {
+    // Its bucket is entered now, so that a deletion of that either is seen here or waits for this.
+    let errand = store.receive(errand);
+    if let Some(bucket) = errand.bucket()
+        && !takes_objects(ledger, bucket).await
+    {
+        return Err("the bucket takes no objects");
+    }
+    // A holder that lags would take the next write.
+    if errand.drains() && ledger.barrier().await.is_err() {
+        return Err("this node may not know that the bucket is closed");
+    }
+    Ok(store.answer(errand).await)
+}
+
 /// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
 /// this node knows.
-pub async fn takes_objects(ledger: &Ledger, id: BucketId) -> bool {
+async fn takes_objects(ledger: &Ledger, id: BucketId) -> bool {
     let find = || {
         let state = ledger.view();
         let bucket = state.buckets.values().find(|bucket| bucket.id() == id);

@@ -6,13 +6,15 @@ use std::time::Duration;
 use ledger::{Command, Grant, Lease, Ledger, State};
 use store::Store;
 use tokio::sync::watch;
-use tokio::time::interval;
+use tokio::time::{interval, timeout};
 use types::{NodeId, Slot, StartId};
 
 use crate::homes::homes_of;
 
 /// How often leases are looked at that drives may have refused.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long the store may take to hear what the ledger knows.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 
 /// What the store was told last.
 pub struct Follower {
@@ -92,6 +94,18 @@ impl Follower {
     fn is_mine(&self, lease: &Lease) -> bool {
         (lease.node, lease.start) == (self.me.as_u64(), self.start.as_u64())
     }
+}
+
+/// Waits, but not for long, until a [`Follower`] has `told` the store all that the ledger has committed.
+pub async fn catch_up(ledger: Arc<Ledger>, mut told: watch::Receiver<u64>) {
+    let caught_up = async {
+        // Without its leader the ledger knows nothing new that counts.
+        if ledger.barrier().await.is_ok() {
+            let applied = *ledger.changes().borrow();
+            let _ = told.wait_for(|told| *told >= applied).await;
+        }
+    };
+    let _ = timeout(CATCH_UP_WITHIN, caught_up).await;
 }
 
 /// The sets that have drives, each with its pool.

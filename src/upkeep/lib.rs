@@ -20,8 +20,8 @@ mod stats;
 mod treatment;
 mod upkeep;
 
-pub use buckets::{DeleteBucketError, delete_bucket, reopen_buckets, takes_objects};
-pub use follow::Follower;
+pub use buckets::{DeleteBucketError, answer_errand, delete_bucket, reopen_buckets};
+pub use follow::{Follower, catch_up};
 pub use holdings::holdings;
 pub use homes::{homes_of, relocate};
 pub use lessor::grant_slots;

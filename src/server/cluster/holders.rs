@@ -10,13 +10,10 @@ use members::Members;
 use peer::{CallError, Peers, Service};
 use store::{Holders, Sending, Sent};
 use tokio::sync::watch;
-use tokio::time::timeout;
 use types::{NodeId, Slot};
 
 /// How long an errand may take: a commit waits for its turn and for its drives, and says so within that.
 const ERRAND_WITHIN: Duration = Duration::from_secs(45);
-/// How long the store may take to hear what the ledger knows.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 
 /// Finds holders and sends them errands.
 pub(crate) struct Router {
@@ -64,17 +61,11 @@ impl Holders for Router {
             .collect();
         Box::pin(join_all(calls))
     }
+
     fn catch_up(&self) -> Sending<()> {
-        let (ledger, mut told) = (Arc::clone(&self.ledger), self.told.clone());
-        Box::pin(async move {
-            let caught_up = async {
-                // Without its leader the ledger knows nothing new that counts.
-                if ledger.barrier().await.is_ok() {
-                    let applied = *ledger.changes().borrow();
-                    let _ = told.wait_for(|told| *told >= applied).await;
-                }
-            };
-            let _ = timeout(CATCH_UP_WITHIN, caught_up).await;
-        })
+        Box::pin(upkeep::catch_up(
+            Arc::clone(&self.ledger),
+            self.told.clone(),
+        ))
     }
 }

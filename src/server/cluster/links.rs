@@ -66,14 +66,8 @@ impl Answers for StoreAnswers {
     fn answer(&self, _from: NodeId, request: Bytes) -> Answer {
         let (store, ledger) = (Arc::clone(&self.store), Arc::clone(&self.ledger));
         Box::pin(async move {
-            // Its bucket is entered now, so that a deletion of that either is seen here or waits for this.
-            let errand = store.receive(request);
-            if let Some(bucket) = errand.bucket()
-                && !upkeep::takes_objects(&ledger, bucket).await
-            {
-                return Err(Refusal("the bucket takes no objects".to_owned()));
-            }
-            Ok(store.answer(errand).await)
+            let answer = upkeep::answer_errand(&ledger, &store, request).await;
+            answer.map_err(|why| Refusal(why.to_owned()))
         })
     }
 }
