@@ -26,8 +26,8 @@ use crate::secret::ClusterSecret;
 use crate::state::State;
 use crate::wire::{Link, Links, Nobody, Reply, Request, Stamped, Wire};
 
-/// Entries between two snapshots.
-const SNAPSHOT_EVERY: u64 = 1000;
+/// Entries between two snapshots of a server.
+pub const SNAPSHOT_EVERY: u64 = 1000;
 /// Bytes of a snapshot in one message, which is up to four times as long.
 const SNAPSHOT_CHUNK_LEN: u64 = 512 << 10;
 /// How long a node may take to make a part of a snapshot durable.
@@ -76,6 +76,8 @@ pub struct LedgerConfig {
     pub wire: Arc<dyn Wire>,
     /// Says which nodes live: changes are acknowledged when all of these have applied them.
     pub live: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
+    /// Entries between two snapshots.
+    pub snapshot_every: u64,
 }
 
 impl LedgerConfig {
@@ -91,6 +93,7 @@ impl LedgerConfig {
             left: BTreeSet::new(),
             wire: Arc::new(Nobody),
             live: Arc::new(Vec::new),
+            snapshot_every: SNAPSHOT_EVERY,
         }
     }
 }
@@ -145,7 +148,7 @@ impl Ledger {
         if newcomer {
             machine.note_newcomer(true).await?;
         }
-        let mut raft_config = raft_config(alone)?;
+        let mut raft_config = raft_config(alone, config.snapshot_every)?;
         // One that may have forgotten what it promised does not ask for votes either.
         raft_config.enable_elect = !newcomer;
         let view = machine.clone();
@@ -475,17 +478,17 @@ async fn hear(ledger: Weak<Ledger>) {
     }
 }
 
-fn raft_config(alone: bool) -> Result<Config, Error> {
+fn raft_config(alone: bool, snapshot_every: u64) -> Result<Config, Error> {
     let millis = |wait: Duration| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
     let mut config = Config {
         cluster_name: "sarsen".to_owned(),
         heartbeat_interval: 50,
         election_timeout_min: 150,
         election_timeout_max: 300,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_LEN,
         install_snapshot_timeout: millis(SNAPSHOT_WAIT),
-        max_in_snapshot_log_to_keep: 100,
+        max_in_snapshot_log_to_keep: snapshot_every / 10,
         ..Config::default()
     };
     if !alone {

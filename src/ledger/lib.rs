@@ -39,7 +39,7 @@ pub use identities::{
     Whose, is_distinguished,
 };
 pub use keys::{Batch, Job, JobState, Keys, KeysChange, Progress};
-pub use ledger::{Ledger, LedgerConfig, NodeConfig};
+pub use ledger::{Ledger, LedgerConfig, NodeConfig, SNAPSHOT_EVERY};
 pub use mirror::is_empty;
 pub use policy_text::PolicyText;
 pub use pools::Pools;

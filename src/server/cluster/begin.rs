@@ -338,6 +338,7 @@ async fn open_ledger(
         left: place.layout.left(&place.config),
         wire: Arc::new(LedgerWire(Arc::clone(peers))),
         live: Arc::new(live),
+        snapshot_every: ledger::SNAPSHOT_EVERY,
     });
     Ok(opened.await?)
 }

@@ -142,6 +142,7 @@ impl Cluster {
         let config = LedgerConfig {
             added: Default::default(),
             fewer: false,
+            snapshot_every: ledger::SNAPSHOT_EVERY,
             drives: self.drives(node),
             secret: self.secret.clone(),
             node,

@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use ledger::Ledger;
 use parking_lot::Mutex;
 use store::{
     Complete, Delete, Error, Expect, ListRequest, Listed, NewUpload, Properties, Put, PutPart,
-    Store, Tags, Versioning, WriteError,
+    Store, Tags, Versioning, WriteError, Written,
 };
 use tokio::time::{sleep, timeout};
-use types::{BucketId, ByteRange, Etag, ObjectKey, StorageClass, Timestamp};
+use types::{BucketId, ByteRange, Etag, ObjectKey, StorageClass, Timestamp, VersionId};
 
 use crate::chance::Chance;
 use crate::linear::{Act, EVENTS_MAX, Event, is_linear};
 use crate::net::{Net, Process};
+use crate::versions::Versions;
 use crate::world::World;
 
 /// How often a version is looked for whose bytes go between its being found and read.
@@ -30,11 +32,7 @@ const UPLOADS_ONE_IN: u64 = 7;
 /// Things on a page of a list.
 const PAGE_MAX: usize = 3;
 
-pub(crate) fn bucket() -> BucketId {
-    BucketId::from_u64(5)
-}
-
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::from_millis(1_800_000_000_000)
 }
 
@@ -66,6 +64,9 @@ pub(crate) struct History {
     clock: AtomicU64,
     values: AtomicU64,
     keys: Vec<Mutex<Vec<Event>>>,
+    /// Of the secret of a user, which is judged as a key is.
+    pub(crate) user: Mutex<Vec<Event>>,
+    pub(crate) versions: Mutex<Vec<Versions>>,
     /// Which value has a tag.
     tags: Mutex<HashMap<Etag, u64>>,
 }
@@ -76,16 +77,18 @@ impl History {
             clock: AtomicU64::new(1),
             values: AtomicU64::new(1),
             keys: (0..keys).map(|_| Mutex::default()).collect(),
+            user: Mutex::default(),
+            versions: Mutex::new(vec![Versions::default(); keys]),
             tags: Mutex::default(),
         }
     }
 
-    fn tick(&self) -> u64 {
+    pub(crate) fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
     /// A value that was never written, and its bytes.
-    fn fresh(&self) -> (u64, Bytes) {
+    pub(crate) fn fresh(&self) -> (u64, Bytes) {
         let value = self.values.fetch_add(1, Ordering::Relaxed);
         let bytes = bytes_of(value);
         let tag = Etag::Md5(store::md5_of(&bytes));
@@ -109,7 +112,7 @@ impl History {
 
     /// Whether some order explains what was told of each key.
     pub(crate) fn judge(&self) -> Result<(), String> {
-        for (key, events) in self.keys.iter().enumerate() {
+        for (key, events) in self.keys.iter().chain([&self.user]).enumerate() {
             let events = events.lock();
             if !is_linear(&events) {
                 let lines = events.iter().map(|event| format!("\n    {event:?}"));
@@ -125,9 +128,11 @@ impl History {
 
 /// A client, and the node that it talks to.
 pub(crate) struct Client {
-    world: Arc<World>,
-    history: Arc<History>,
-    store: Arc<Store>,
+    pub(crate) world: Arc<World>,
+    pub(crate) history: Arc<History>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) bucket: BucketId,
     process: Process,
     /// How long it waits for an answer.
     patience: Duration,
@@ -140,9 +145,6 @@ fn by_store(error: WriteError<Infallible>) -> Error {
     }
 }
 
-/// What a client is told: nothing, if it gives up or its node dies.
-type Told<T> = Option<Result<T, Error>>;
-
 impl Client {
     /// A client of a node, if that has a process.
     pub(crate) fn of(
@@ -151,46 +153,55 @@ impl Client {
         node: usize,
         patience: Duration,
     ) -> Option<Self> {
-        let (process, store) = world.serving(node)?;
+        let rooms = world.rooms(node)?;
         Some(Self {
             world: Arc::clone(world),
             history: Arc::clone(history),
-            store,
-            process,
+            ledger: Arc::clone(&rooms.ledger),
+            store: Arc::clone(&rooms.store),
+            bucket: world.bucket(),
+            process: rooms.process,
             patience,
         })
     }
 
-    async fn hear<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Told<T> {
+    /// What it is told: nothing, if it gives up or its node dies.
+    pub(crate) async fn hear<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         let net: &Net = &self.world.net;
         tokio::select! {
             biased;
-            told = timeout(self.patience, request) => told.ok(),
             () = net.death(self.process) => None,
+            told = timeout(self.patience, request) => told.ok(),
         }
     }
 
     fn note(&self, key: usize, act: Act, begun: u64, ended: Option<u64>) {
         let told = ended.unwrap_or(0);
+        tracing::debug!(at = ?self.world.net.age(), node = self.process.node, begun, told, "key{key}: {act:?}");
         self.world.net.note(&[2, key as u64, begun, told]);
         self.history.note(key, Event { act, begun, ended });
     }
 
-    async fn put(&self, key: usize, expect: Expect, mut bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put(
+        &self,
+        key: usize,
+        expect: Expect,
+        mut bytes: Bytes,
+    ) -> Result<Written, Error> {
         let put = Put {
-            versioning: Versioning::Off,
+            versioning: self.world.plan.versioning,
             expect,
             size: bytes.len() as u64,
             class: StorageClass::Standard,
             now: now(),
         };
         let name = self::key(key);
-        let done = self.store.put(bucket(), &name, &put, &mut bytes);
-        done.await.map(drop).map_err(by_store)
+        let done = self.store.put(self.bucket, &name, &put, &mut bytes);
+        done.await.map_err(by_store)
     }
 
     /// The same in two parts.
-    async fn upload(&self, key: usize, expect: Expect, mut bytes: Bytes) -> Result<(), Error> {
+    async fn upload(&self, key: usize, expect: Expect, mut bytes: Bytes) -> Result<Written, Error> {
         let (name, class, now) = (self::key(key), StorageClass::Standard, now());
         let etag = Etag::Md5(store::md5_of(&bytes));
         let new = NewUpload {
@@ -198,7 +209,7 @@ impl Client {
             class,
             now,
         };
-        let upload = self.store.create_upload(bucket(), &name, &new).await?;
+        let upload = self.store.create_upload(self.bucket, &name, &new).await?;
         let mut parts = Vec::new();
         for (number, mut part) in [(1, bytes.split_to(9)), (2, bytes)] {
             let put = PutPart {
@@ -209,19 +220,19 @@ impl Client {
             };
             let done = self
                 .store
-                .put_part(bucket(), &name, upload, &put, &mut part);
+                .put_part(self.bucket, &name, upload, &put, &mut part);
             parts.push(done.await.map_err(by_store)?);
         }
         let complete = Complete {
-            versioning: Versioning::Off,
+            versioning: self.world.plan.versioning,
             expect,
             parts,
             etag,
             checksum: None,
             now,
         };
-        let done = self.store.complete(bucket(), &name, upload, &complete);
-        done.await.map(drop)
+        let done = self.store.complete(self.bucket, &name, upload, &complete);
+        done.await
     }
 
     /// Writes, on one condition or none. `seen` is what was there when this client looked last.
@@ -244,32 +255,42 @@ impl Client {
             (Some(Err(Error::PreconditionFailed)), Act::PutNew(_)) => Act::NotNew,
             (Some(Err(Error::PreconditionFailed)), Act::Swap(old, _)) => Act::NotSwapped(old),
             (Some(Err(Error::NoSuchKey)), Act::Swap(..)) => Act::Get(None),
-            (Some(Ok(())), act) => act,
+            (Some(Ok(written)), act) => {
+                self.history.versions.lock()[key].made(written.version);
+                act
+            }
             (_, act) => return self.note(key, act, begun, None),
         };
         self.note(key, act, begun, Some(self.history.tick()));
     }
 
-    pub(crate) async fn delete(&self, key: usize) {
-        let begun = self.history.tick();
+    /// Deletes a key or a version. `false` if nobody says that it is done.
+    pub(crate) async fn remove(&self, key: usize, version: Option<VersionId>) -> bool {
         let delete = Delete {
-            versioning: Versioning::Off,
-            version: None,
+            versioning: self.world.plan.versioning,
+            version,
             expect: Expect::Anything,
             now: now(),
         };
         let name = self::key(key);
-        let told = self.hear(self.store.delete(bucket(), &name, &delete)).await;
-        let ended = matches!(told, Some(Ok(_))).then(|| self.history.tick());
+        let told = self
+            .hear(self.store.delete(self.bucket, &name, &delete))
+            .await;
+        matches!(told, Some(Ok(_)))
+    }
+
+    async fn delete(&self, key: usize) {
+        let begun = self.history.tick();
+        let ended = self.remove(key, None).await.then(|| self.history.tick());
         self.note(key, Act::Delete, begun, ended);
     }
 
     /// Reads. `None` if nobody would say.
     pub(crate) async fn read(&self, key: usize) -> Result<Option<Option<u64>>, String> {
         let begun = self.history.tick();
-        let seen = match self.hear(self.bytes(key)).await {
+        let seen = match self.hear(self.bytes(key, None)).await {
             Some(Ok(bytes)) => Some(value_of(&bytes).map_err(|odd| format!("key {key}: {odd}"))?),
-            Some(Err(Error::NoSuchKey)) => None,
+            Some(Err(Error::NoSuchKey | Error::DeleteMarker { .. })) => None,
             Some(Err(Error::Damaged)) => {
                 return Err(format!("a read of key {key} finds too few shards"));
             }
@@ -281,15 +302,19 @@ impl Client {
 
     /// Reads as the door does: a version that was replaced after it was found has lost its bytes and not
     /// damaged them.
-    async fn bytes(&self, key: usize) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn bytes(
+        &self,
+        key: usize,
+        version: Option<VersionId>,
+    ) -> Result<Vec<u8>, Error> {
         let (name, mut before) = (self::key(key), None);
         for tries in 1.. {
-            let found = match self.store.find(bucket(), &name, None).await {
+            let found = match self.store.find(self.bucket, &name, version).await {
                 // Its row went, before it could be read.
                 Err(Error::Damaged) if tries < FINDS_MAX => continue,
                 found => found?,
             };
-            let order = found.head.order;
+            let (order, said) = (found.head.order, (found.head.size, found.head.etag));
             let mut bytes = Vec::new();
             let mut pieces = std::pin::pin!(found.stream(ByteRange::whole(u64::MAX)));
             let read = async {
@@ -302,7 +327,12 @@ impl Client {
                 Err(Error::Damaged) if before != Some(order) && tries < FINDS_MAX => {
                     before = Some(order);
                 }
-                read => return read.map(|()| bytes),
+                read => {
+                    read?;
+                    let are = (bytes.len() as u64, Etag::Md5(store::md5_of(&bytes)));
+                    assert_eq!(said, are, "what is said of key {key}, and its bytes");
+                    return Ok(bytes);
+                }
             }
         }
         unreachable!("the last try returns");
@@ -314,7 +344,7 @@ impl Client {
         loop {
             let begun = self.history.tick();
             let request = ListRequest {
-                bucket: bucket(),
+                bucket: self.bucket,
                 prefix: String::new(),
                 after: after.clone(),
                 delimiter: None,
@@ -324,6 +354,7 @@ impl Client {
                 return Ok(false);
             };
             let ended = self.history.tick();
+            tracing::debug!(begun, "listed");
             let last = page.entries.last().map(|entry| entry.name().to_owned());
             for number in 0..self.history.keys.len() {
                 let name = key(number).as_str().to_owned();
@@ -379,6 +410,9 @@ pub(crate) async fn live(
             0..=6 => client.write(key, which, seen[key]).await,
             7..=8 => client.delete(key).await,
             9..=10 => drop(client.list().await?),
+            11..=13 if world.plan.versioning == Versioning::Enabled => {
+                client.thin_out(key, &mut chance).await?
+            }
             _ => {
                 if let Some(value) = client.read(key).await? {
                     seen[key] = value;

@@ -1,14 +1,15 @@
 //! The randomness of a thread, as the operating system would give it, from a seed.
 //!
 //! Whatever the rooms and their crates draw (names of data, hash keys, the order in which tasks are
-//! looked at) comes from one function of the C library. This program has its own, so that a seed repeats
+//! looked at) comes from two functions of the C library. This program has its own, so that a seed repeats
 //! a world to the last message and the rooms need no seam for it. Threads without a seed get what
 //! the system gives.
 
 #![expect(unsafe_code, reason = "it stands in for a function of the C library")]
 
 use std::cell::Cell;
-use std::ffi::{c_uint, c_void};
+use std::ffi::{c_long, c_uint, c_void};
+use std::sync::atomic::{AtomicPtr, Ordering};
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
@@ -40,6 +41,35 @@ extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags: c_uint) -> isize
     }
     SEED.set(Some(seed));
     isize::try_from(len).unwrap_or(isize::MAX)
+}
+
+/// Likewise: some crates ask the kernel for randomness by number. On x86-64 and AArch64 Linux passes variable arguments
+/// as it does fixed ones.
+#[unsafe(no_mangle)]
+extern "C" fn syscall(
+    call: c_long,
+    a: *mut c_void,
+    b: usize,
+    c: usize,
+    d: usize,
+    e: usize,
+    f: usize,
+) -> isize {
+    // No lock: that would come here to wait.
+    static REAL: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+    if call == libc::SYS_getrandom && SEED.get().is_some() {
+        return getrandom(a, b, 0);
+    }
+    let mut real = REAL.load(Ordering::Relaxed);
+    if real.is_null() {
+        // SAFETY: the name ends with a zero.
+        real = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
+        REAL.store(real, Ordering::Relaxed);
+    }
+    // SAFETY: the C library has this function, and so it is declared.
+    let real: unsafe extern "C" fn(c_long, ...) -> isize = unsafe { std::mem::transmute(real) };
+    // SAFETY: the arguments are the caller's, who keeps the system call's contract.
+    unsafe { real(call, a, b, c, d, e, f) }
 }
 
 #[test]

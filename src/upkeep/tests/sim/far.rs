@@ -15,10 +15,10 @@ use drive::{
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use types::{DataId, DriveId, Order};
+use types::{DataId, DriveId, Head, Order};
 
 use crate::mutants::{self, Mutant};
-use crate::net::{Lost, Net, Process, Sending};
+use crate::net::{Lost, Net, Process, Sending, Traffic};
 
 /// How long a drive may take to answer.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -210,8 +210,32 @@ impl Far {
             bay.taken_by(to.drive, votes)?;
             answer
         };
-        within(self.net.call_node(self.me, self.bay.node, work))
+        within(
+            self.net
+                .call_node(self.me, self.bay.node, Traffic::Data, work),
+        )
     }
+}
+
+pub(crate) fn name(register: &Register) -> String {
+    let (bytes, key) = (register.as_bytes(), String::from_utf8_lossy(register.key()));
+    format!(
+        "{:?} {key} {:x?}",
+        register.space(),
+        &bytes[bytes.len() - 3..]
+    )
+}
+
+pub(crate) fn brief(head: &Head) -> String {
+    let Head {
+        kind,
+        placed,
+        order,
+        born,
+        prev,
+        ..
+    } = head;
+    format!("{kind:?} {placed:?} {order:?}, born {born:?} after {prev:?}")
 }
 
 /// Says what a drive made of a request, for those who look for a cause.
@@ -224,11 +248,11 @@ fn aloud<T: Send + 'static>(
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return answer;
     }
-    let (net, place) = (Arc::clone(net), twin.identity().place);
+    let (net, Identity { pool, place, .. }) = (Arc::clone(net), twin.identity());
     Box::pin(async move {
         let answer = answer.await;
         let error = answer.as_ref().err();
-        tracing::debug!(at = ?net.age(), place, ?error, "{what}");
+        tracing::debug!(at = ?net.age(), pool, place, ?error, "{what}");
         answer
     })
 }
@@ -272,8 +296,13 @@ impl Drive for Far {
                 .into_iter()
                 .for_each(|settles| twin.settle(settles));
             let (head, fence) = (&commit.row.head, commit.fence);
-            net.arrives(fence.slot, head.order);
-            let what = format!("{:?} {:?} at {:?}", head.kind, head.order, fence.epoch);
+            net.arrives(twin.identity().pool, &commit.register, head);
+            let what = format!(
+                "{}: {} at {:?}",
+                name(&commit.register),
+                brief(head),
+                fence.epoch
+            );
             aloud(&net, twin, what, mutants::commit(mutant, twin, commit))
         });
         if mutant == Some(Mutant::AckEarly) {
@@ -323,7 +352,12 @@ impl Drive for Far {
     fn discard(&self, discard: Discard) -> Reply<()> {
         let net = Arc::clone(&self.net);
         self.ask(false, move |twin| {
-            let what = format!("without {:?} at {:?}", discard.rows, discard.fence.epoch);
+            let what = format!(
+                "{} without {:?} at {:?}",
+                name(&discard.register),
+                discard.rows,
+                discard.fence.epoch
+            );
             aloud(&net, twin, what, twin.discard(discard))
         })
     }
@@ -354,7 +388,16 @@ impl Drive for Far {
         })
     }
 
-    fn meta_write(&self, writes: Vec<MetaWrite>) -> Reply<()> {
+    fn meta_write(&self, mut writes: Vec<MetaWrite>) -> Reply<()> {
+        if self.mutant == Some(Mutant::VoteNotSynced) {
+            writes.retain(|write| write.key != "raft/vote");
+        }
+        let records = writes
+            .iter()
+            .filter(|write| write.key.starts_with(b"raft/"));
+        records
+            .flat_map(|write| &write.value)
+            .for_each(|record| self.net.sealed(record));
         match self.is_near() {
             true => self.near(|twin| twin.meta_write(writes)),
             false => Box::pin(ready(Err(NOT_OURS))),
@@ -432,7 +475,7 @@ impl ShardReader for FarReader {
         match self.host {
             Some(host) => {
                 let work = move || async move { reader.read(read).await };
-                within(self.far.net.call(self.far.me, host, work))
+                within(self.far.net.call(self.far.me, host, Traffic::Data, work))
             }
             None => Box::pin(ready(Err(offline("its node cannot be reached")))),
         }

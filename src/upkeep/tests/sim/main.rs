@@ -1,60 +1,108 @@
-//! Small worlds from seeds: the real store and upkeep of several nodes on drives, a network and a ledger
-//! in memory, in one thread and without a clock. Everything that goes wrong is decided by the seed, and so
-//! the same seed repeats a world to the last message.
+//! Small worlds from seeds: the real store, ledger and upkeep of several nodes on drives and a network in memory, in
+//! one thread and without a clock. Everything that goes wrong is decided by the seed, and so the same seed repeats a
+//! world to the last message. `README.md` beside this says what is asked of each world.
 
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
-mod books;
 mod chance;
 mod clients;
 mod entropy;
 mod far;
+mod intent;
 #[path = "../../../store/tests/objects/linear.rs"]
 mod linear;
-mod mark;
 mod mutants;
 mod nemesis;
 mod net;
 mod node;
+mod oracles;
+mod versions;
+mod ways;
 mod world;
 
 use std::ops::Range;
+use std::process::{self, Command};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::mutants::{AT_LARGE, CAUGHT, Mutant};
-use crate::world::{Outcome, Plan, run};
+use crate::world::{Plan, run};
 
 /// As many are played each time, unless `SARSEN_SIM_WORLDS` says otherwise.
-const WORLDS: u64 = 1_000;
+const WORLDS: u64 = 500;
 /// After so many that went wrong there is enough to do.
 const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
-const WORLDS_MAX: u64 = 5_000;
+const WORLDS_MAX: u64 = 10_000;
 
-/// Plays a world in a thread of its own, which has drawn nothing yet.
-fn play(plan: Plan) -> Outcome {
-    let seed = plan.seed;
+/// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
+/// `SARSEN_SIM_SAY=1` the rooms say what they do.
+#[test]
+#[expect(clippy::print_stderr, reason = "what happened is the result")]
+fn one_world() {
+    let Some(seed) = asked("SARSEN_SIM_SEED") else {
+        return;
+    };
+    // That of a task would end the task alone.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("{panic}");
+        process::exit(1);
+    }));
+    if asked("SARSEN_SIM_SAY").is_some() {
+        let say = tracing_subscriber::fmt().without_time().with_ansi(false);
+        let ours = Targets::new()
+            .with_default(Level::DEBUG)
+            .with_target("openraft", Level::ERROR);
+        say.with_max_level(Level::DEBUG).finish().with(ours).init();
+    }
+    let name = std::env::var("SARSEN_SIM_MUTANT").unwrap_or_default();
+    let mutant = mutants().find(|mutant| format!("{mutant:?}") == name);
+    let plan = Plan {
+        mutant,
+        ..Plan::new(seed)
+    };
+    // A thread that has drawn nothing yet.
     let played = thread::spawn(move || {
         entropy::seed(seed);
-        // To see what the rooms say: `SARSEN_SIM_SAY=1`.
-        let _said = asked("SARSEN_SIM_SAY").map(|_| {
-            let say = tracing_subscriber::fmt()
-                .with_max_level(tracing::Level::DEBUG)
-                .without_time();
-            tracing::subscriber::set_default(say.finish())
-        });
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build();
-        runtime.unwrap().block_on(run(plan))
+        let runtime = runtime.unwrap();
+        let outcome = runtime.block_on(run(plan));
+        eprintln!("{}", outcome.as_ref().unwrap_or_else(|wrong| wrong));
+        process::exit(i32::from(outcome.is_err()));
     });
-    played.join().unwrap_or_else(|_| panic!("seed {seed}"))
+    played.join().unwrap()
+}
+
+fn mutants() -> impl Iterator<Item = Mutant> {
+    let caught = CAUGHT.iter().map(|(mutant, _)| *mutant);
+    caught.chain(AT_LARGE.iter().map(|(mutant, _)| *mutant))
+}
+
+/// Plays a world, and says what happened or what went wrong. In a process of its own: tokio chooses among what is
+/// ready by how many runtimes and threads there were before.
+fn play(plan: &Plan) -> Result<String, String> {
+    let mutant = plan.mutant.map(|mutant| format!("{mutant:?}"));
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "one_world", "--nocapture"])
+        .env("SARSEN_SIM_SEED", plan.seed.to_string())
+        .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    match output.status.success() {
+        true => Ok(said),
+        false => Err(said),
+    }
 }
 
 /// What is asked of this program by a variable.
@@ -89,7 +137,7 @@ fn search(
                 mutant,
                 ..Plan::new(seed)
             };
-            if let Some(wrong) = play(plan.clone()).wrong {
+            if let Err(wrong) = play(&plan) {
                 found.lock().push(Found { plan, wrong });
             }
             played.fetch_add(1, Ordering::Relaxed);
@@ -104,12 +152,10 @@ fn search(
 
 #[test]
 fn a_seed_repeats_a_world_to_the_last_message() {
-    for seed in 0..4 {
-        let [one, other] = [0; 2].map(|_| play(Plan::new(seed)).events);
-        let differ = one.iter().zip(&other).find(|(one, other)| one != other);
-        assert_eq!(differ, None, "seed {seed}");
-        assert_eq!(one.len(), other.len(), "seed {seed}");
-        assert!(one.len() > 20, "seed {seed}: {}", one.len());
+    for seed in 0..20 {
+        let [one, other] = [0; 2].map(|_| play(&Plan::new(seed)));
+        assert_eq!(one, other, "seed {seed}");
+        assert!(one.unwrap().contains("messages"), "seed {seed}");
     }
 }
 
@@ -123,10 +169,14 @@ fn a_seed_repeats_a_world_to_the_last_message() {
 fn worlds_come_to_a_good_end() {
     let from = asked("SARSEN_SIM_FROM").unwrap_or(0);
     let worlds = asked("SARSEN_SIM_WORLDS").unwrap_or(WORLDS);
+    let began = Instant::now();
     let (count, found) = search(from..from + worlds, Duration::MAX, None, WRONG_MAX);
-    println!("{count} worlds from seed {from} on");
+    println!(
+        "{count} worlds from seed {from} on in {:.0?}",
+        began.elapsed()
+    );
     for Found { plan, wrong } in &found {
-        println!("{plan:?}\nSARSEN_SIM_FROM={}: {wrong}", plan.seed);
+        println!("{plan:?}\nSARSEN_SIM_SEED={}: {wrong}", plan.seed);
     }
     assert!(found.is_empty(), "{} worlds went wrong", found.len());
 }
@@ -160,12 +210,9 @@ fn hunt() {
     };
     let from = asked("SARSEN_SIM_FROM").unwrap_or(0);
     let only = std::env::var("SARSEN_SIM_ONLY").unwrap_or_default();
-    let wanted = |(mutant, _): &&(Mutant, u64)| format!("{mutant:?}").contains(&only);
-    let at_large = AT_LARGE.iter().map(|(mutant, _)| (*mutant, 0));
-    let mutants: Vec<_> = CAUGHT.iter().copied().chain(at_large).collect();
-    for (mutant, _) in mutants.iter().filter(wanted) {
+    for mutant in mutants().filter(|mutant| format!("{mutant:?}").contains(&only)) {
         let within = Duration::from_secs(seconds);
-        let (count, found) = search(from..u64::MAX, within, Some(*mutant), 1);
+        let (count, found) = search(from..u64::MAX, within, Some(mutant), 1);
         match found.first() {
             Some(Found { plan, wrong }) => {
                 let said = wrong.lines().next().unwrap_or_default();
@@ -173,7 +220,7 @@ fn hunt() {
                 println!("(Mutant::{mutant:?}, {}), // {count}: {said}", plan.seed);
             }
             None => {
-                let elsewhere = AT_LARGE.iter().find(|(large, _)| large == mutant);
+                let elsewhere = AT_LARGE.iter().find(|(large, _)| *large == mutant);
                 let elsewhere = elsewhere.map_or("", |(_, test)| test);
                 println!("{mutant:?} was not caught in {count} worlds; {elsewhere}");
             }

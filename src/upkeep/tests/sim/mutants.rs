@@ -1,11 +1,6 @@
 //! Ways to lose, as switches. Some are rules that the rooms leave out; the others are drives, ledgers and
 //! messengers that do.
-//!
-//! Of the known bugs of other stores these are not here: what is done to files (directories, retries and
-//! truncation under `fsync`, buffers, trailing bytes) is tried by `drive` itself and by `scripts/power`; the
-//! coding of shards and what their hashes name by `erasure`; answers to clients by the doors. Orders hold no
-//! clock that could be wrong. The ledger's votes and its records are those of its real room, of which these
-//! worlds know the state machine alone.
+//! `README.md` says which known bugs of other stores they stand for.
 
 use std::sync::Arc;
 
@@ -31,8 +26,6 @@ pub(crate) enum Mutant {
     EmptyVotes,
     /// It has the fences of a peer, and not that of the entry that admits it (6).
     FencesFromPeers,
-    /// It is rebuilt under the membership index that was there before (7).
-    OldMembership,
     /// Drives forget what is deleted (8).
     ForgetTombstones,
     /// A process that starts again goes on with the lease of the one before (10).
@@ -43,39 +36,45 @@ pub(crate) enum Mutant {
     AckEarly,
     /// Drives acknowledge what they did not sync.
     NoSync,
+    /// Raft's votes do not outlive a process.
+    VoteNotSynced,
+    /// A holder drains a bucket before it has heard that this is closed.
+    DrainUnheard,
 }
 
 /// Mutants, and a seed that catches each.
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
-    (Mutant::LeftOut(Rule::UndoNeedsProof), 9),
-    (Mutant::LeftOut(Rule::NewestFirst), 3),
-    (Mutant::LeftOut(Rule::NeverGiveUp), 78),
-    (Mutant::LeftOut(Rule::CountWhoSucceeded), 92),
-    (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 3),
-    (Mutant::LeftOut(Rule::ListAll), 2),
-    (Mutant::LeftOut(Rule::ListByQuorum), 17),
-    (Mutant::LeftOut(Rule::HealOnlyWhatWasSeen), 311),
-    (Mutant::LeftOut(Rule::DamageIsKnown), 44),
-    (Mutant::TakeAnyFence, 111),
-    (Mutant::DropOlder, 9),
-    (Mutant::ForgetTombstones, 8),
-    (Mutant::RestartInEpoch, 1),
-    (Mutant::SendTwice, 165),
-    (Mutant::AckEarly, 12),
-    (Mutant::NoSync, 1),
+    (Mutant::LeftOut(Rule::UndoNeedsProof), 13),
+    (Mutant::LeftOut(Rule::NewestFirst), 1),
+    (Mutant::LeftOut(Rule::NeverGiveUp), 116),
+    (Mutant::LeftOut(Rule::CountWhoSucceeded), 59),
+    (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 1),
+    (Mutant::LeftOut(Rule::ListAll), 41),
+    (Mutant::LeftOut(Rule::ListByQuorum), 46),
+    (Mutant::LeftOut(Rule::HealOnlyWhatWasSeen), 116),
+    (Mutant::LeftOut(Rule::DamageIsKnown), 20),
+    (Mutant::LeftOut(Rule::HealInTurn), 66),
+    (Mutant::LeftOut(Rule::CollectLater), 401),
+    (Mutant::EmptyVotes, 155),
+    (Mutant::TakeAnyFence, 110),
+    (Mutant::DropOlder, 3),
+    (Mutant::ForgetTombstones, 3),
+    (Mutant::RestartInEpoch, 2),
+    (Mutant::SendTwice, 116),
+    (Mutant::AckEarly, 3),
+    (Mutant::NoSync, 3),
+    (Mutant::VoteNotSynced, 2),
+    (Mutant::DrainUnheard, 1),
 ];
 
 /// Those for which no seed is noted yet, and the test that catches them. Each needs several rare things at once,
 /// such as three leases of one key, or a message that outlasts a collection; a few hundred worlds had none.
 pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
     (Mutant::ReadUnraised, "store: contest::a_raise_that"),
-    (Mutant::EmptyVotes, "store: replaced::an_empty_drive_that"),
     (
         Mutant::FencesFromPeers,
         "store: replaced::an_empty_drive_with",
     ),
-    (Mutant::OldMembership, "store: replaced::a_rebuild_without"),
-    (Mutant::LeftOut(Rule::CollectLater), "quorum: way_08"),
     (Mutant::LeftOut(Rule::AskAgain), "quorum: way_09"),
     (
         Mutant::LeftOut(Rule::HearAllBeforeDiscard),
@@ -83,7 +82,6 @@ pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
     ),
     (Mutant::LeftOut(Rule::FinishUnderNewOrder), "quorum: way_14"),
     (Mutant::LeftOut(Rule::OneLease), "quorum: way_15"),
-    (Mutant::LeftOut(Rule::HealInTurn), "no test catches it yet"),
 ];
 
 impl Mutant {

@@ -1,16 +1,19 @@
 //! What goes wrong in a world. Each one has some kinds of trouble, and not the others.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drive::{Drive, Fault, Register, RowsRequest, Want};
-use futures_util::FutureExt;
-use tokio::time::sleep;
+use drive::{Fault, Register};
+use ledger::{Command, Grant, PoolChange};
+use tokio::time::{sleep, timeout};
 
 use crate::chance::Chance;
-use crate::clients::{bucket, key};
+use crate::clients::key;
+use crate::far::Bay;
 use crate::mutants::Mutant;
-use crate::world::{World, deployment};
+use crate::node::holder;
+use crate::world::{MIRRORS, World};
 
 /// The kinds of trouble that a world has.
 #[derive(Debug, Clone)]
@@ -28,9 +31,13 @@ pub(crate) struct Troubles {
     /// What one drive holds is damaged.
     pub(crate) damage: bool,
     /// The same drive is replaced by an empty one.
-    pub(crate) replaces: bool,
+    replaces: bool,
+    /// Drives that hold the ledger hang or fail for a while.
+    pub(crate) mirrors: bool,
+    /// One node loses them all.
+    forgets: bool,
     /// The ledger's leader moves slots of the living.
-    pub(crate) doubts: bool,
+    doubts: bool,
 }
 
 impl Troubles {
@@ -43,6 +50,8 @@ impl Troubles {
             drives: chance.one_in(2),
             damage: chance.one_in(4),
             replaces: chance.one_in(5),
+            mirrors: chance.one_in(3),
+            forgets: chance.one_in(8),
             doubts: chance.one_in(2),
         }
     }
@@ -57,6 +66,9 @@ enum Kind {
     Drive,
     Damage,
     Replace,
+    Mirror,
+    Forget,
+    Move,
 }
 
 /// Faults that pass.
@@ -80,6 +92,9 @@ pub(crate) async fn trouble(world: Arc<World>, mut chance: Chance) {
         (has.drives, Kind::Drive),
         (has.damage, Kind::Damage),
         (has.replaces, Kind::Replace),
+        (has.mirrors, Kind::Mirror),
+        (has.forgets && world.plan.nodes > 2, Kind::Forget),
+        (world.plan.pools, Kind::Move),
     ];
     let kinds = kinds.iter().filter(|(has, _)| *has);
     let kinds: Vec<Kind> = kinds.map(|(_, kind)| *kind).collect();
@@ -89,14 +104,16 @@ pub(crate) async fn trouble(world: Arc<World>, mut chance: Chance) {
         sleep(chance.millis(1, rest)).await;
         let kind = chance.pick(&kinds);
         world.net.note(&[3, kind as u64]);
-        let lasting = chance.millis(1, rest);
+        // Some outlast an election, and the patience of who waits for all.
+        let most = chance.pick(&[rest, rest, rest, 5_000]);
+        let lasting = chance.millis(1, most);
         happen(&world, kind, lasting, &mut chance).await;
     }
 }
 
 async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut Chance) {
-    let nodes = world.plan.nodes;
-    let node = chance.below(nodes);
+    let (nodes, node) = (world.plan.nodes, chance.below(world.plan.nodes));
+    tracing::debug!(at = ?world.net.age(), node, ?lasting, "{kind:?}");
     match kind {
         Kind::Kill => {
             world.kill(node);
@@ -111,18 +128,7 @@ async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut 
             }
         }
         Kind::Cut => {
-            let way = chance.below(3);
-            for other in (0..nodes).filter(|other| *other != node) {
-                if chance.one_in(3) {
-                    continue;
-                }
-                if way != 0 {
-                    world.net.cut(node, other, true);
-                }
-                if way != 1 {
-                    world.net.cut(other, node, true);
-                }
-            }
+            cut(world, node, chance);
             sleep(lasting).await;
             world.mend_links();
         }
@@ -132,18 +138,22 @@ async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut 
             world.net.pause(node, false);
         }
         Kind::Drive => {
-            let (set, place) = (
-                chance.below(world.bays.len()),
-                chance.below(world.bays[0].len()),
-            );
-            let (twin, fault) = (world.bays[set][place].twin(), chance.pick(&PASSING));
-            twin.fail(fault);
-            sleep(lasting).await;
-            twin.mend(fault);
+            let set = chance.pick(&world.bays);
+            fail(&[chance.pick(&set)], chance.pick(&PASSING), lasting).await;
+        }
+        Kind::Mirror => {
+            let mut bays = world.mirrors[node].clone();
+            bays.rotate_left(chance.below(MIRRORS));
+            fail(
+                &bays[..=chance.below(MIRRORS)],
+                chance.pick(&PASSING),
+                lasting,
+            )
+            .await;
         }
         Kind::Damage => damage(world, chance),
         // What a second one takes with it may be the last copy.
-        Kind::Replace if world.may_replace() => {
+        Kind::Replace if !world.replaced.swap(true, Ordering::Relaxed) => {
             let (set, place) = world.plan.victim;
             let guest = world.drive(set, place);
             if world.plan.mutant != Some(Mutant::EmptyVotes) {
@@ -151,7 +161,76 @@ async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut 
             }
             world.bays[set][place].replace(guest);
         }
-        Kind::Replace => {}
+        Kind::Forget if !world.forgot.swap(true, Ordering::Relaxed) => {
+            world.kill(node);
+            world.mirrors[node].iter().for_each(|bay| bay.twin().wipe());
+            world.start(node);
+        }
+        Kind::Replace | Kind::Forget => {}
+        Kind::Move => {
+            let slot = world.slot(chance.below(world.plan.keys)).number();
+            let slots = vec![(slot, chance.pick(&[0, 1]))];
+            propose(
+                world,
+                node,
+                Command::Pools(PoolChange::Move {
+                    slots,
+                    balanced: true,
+                }),
+            )
+            .await;
+        }
+    }
+}
+
+/// Cuts a node off from some of the others.
+fn cut(world: &World, node: usize, chance: &mut Chance) {
+    let way = chance.below(3);
+    for other in (0..world.plan.nodes).filter(|other| *other != node) {
+        if chance.one_in(3) {
+            continue;
+        }
+        if way != 0 {
+            world.net.cut(node, other, true);
+        }
+        if way != 1 {
+            world.net.cut(other, node, true);
+        }
+    }
+}
+
+pub(crate) async fn fail(bays: &[Arc<Bay>], fault: Fault, lasting: Duration) {
+    let twins: Vec<_> = bays.iter().map(|bay| bay.twin()).collect();
+    twins.iter().for_each(|twin| twin.fail(fault));
+    sleep(lasting).await;
+    twins.iter().for_each(|twin| twin.mend(fault));
+}
+
+/// Asks for a change, and does not wait long for what becomes of it.
+async fn propose(world: &World, node: usize, command: Command) {
+    if let Some(rooms) = world.rooms(node) {
+        let _ = timeout(Duration::from_millis(500), rooms.ledger.propose(command)).await;
+    }
+}
+
+/// Has slots granted to whoever lives, as by a leader that takes their holders for dead.
+pub(crate) async fn doubt(world: Arc<World>, mut chance: Chance) {
+    let plan = &world.plan;
+    if !plan.troubles.doubts {
+        return;
+    }
+    loop {
+        sleep(chance.millis(1, 300 + plan.rest_max)).await;
+        let Some(rooms) = world.rooms(chance.below(plan.nodes)) else {
+            continue;
+        };
+        let (node, start) = holder(&world, rooms.process);
+        let grants = vec![Grant {
+            node: node.as_u64(),
+            start: start.as_u64(),
+            slots: vec![world.slot(chance.below(plan.keys)).number()],
+        }];
+        propose(&world, rooms.process.node, Command::Lease { grants }).await;
     }
 }
 
@@ -160,17 +239,8 @@ fn damage(world: &World, chance: &mut Chance) {
     let (set, place) = world.plan.victim;
     let twin = world.bays[set][place].twin();
     let number = chance.below(world.plan.keys);
-    let at = placement::locate(deployment(), bucket(), &key(number));
-    let register = Arc::new(Register::object(bucket(), &key(number)));
-    let request = RowsRequest {
-        raise: None,
-        slot: at.slot,
-        register: Arc::clone(&register),
-        want: Want::All,
-    };
-    let Some(Ok(rows)) = twin.rows(request).now_or_never() else {
-        return;
-    };
+    let register = Register::object(world.bucket(), &key(number));
+    let rows = world.rows(&twin, number).unwrap_or_default();
     // Damage in an index is another thing: a drive that finds it joins.
     for head in rows.iter().map(|row| row.head) {
         let (born, order) = (head.born, head.order);
@@ -196,13 +266,12 @@ impl World {
             self.net.pause(node, false);
             self.start(node);
         }
-        for bay in self
-            .bays
-            .iter()
-            .flatten()
-            .filter(|bay| bay.guest().is_none())
-        {
-            PASSING.iter().for_each(|fault| bay.twin().mend(*fault));
+        for bay in self.all_bays() {
+            // One that is being replaced stays away.
+            let passed = PASSING
+                .iter()
+                .filter(|fault| **fault != Fault::Offline || bay.guest().is_none());
+            passed.for_each(|fault| bay.twin().mend(*fault));
         }
     }
 }

@@ -4,19 +4,24 @@
 //! what a process had sent may arrive after its death. A process that is dead does nothing any more:
 //! whatever its tasks ask for never comes.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::future::{Future, pending};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use drive::Register;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
-use types::{Order, Slot};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use types::{Head, Order, VersionId};
 
 use crate::chance::Chance;
-use crate::mark::Mark;
+
+/// Whatever is asked of a process is answered sooner.
+const WORK_MAX: Duration = Duration::from_secs(240);
 
 /// One start of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +42,20 @@ pub(crate) enum Lost {
 
 pub(crate) type Sending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// What a message is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Data,
+    /// The ledger's, which waits behind no data.
+    Control,
+}
+
+/// How long that takes at most, in milliseconds, but for one in some.
+const CONTROL_DELAY_MAX: usize = 5;
+
+/// The last change of each version in each pool.
+type Orders = HashMap<(u16, Register, VersionId), Order>;
+
 struct Links {
     chance: Chance,
     /// The start of each node's process; 0 for none.
@@ -47,20 +66,22 @@ struct Links {
     /// Nodes whose process stands still.
     paused: BTreeSet<usize>,
     /// What happened so far.
-    events: Vec<Vec<u64>>,
+    trace: DefaultHasher,
     messages: u64,
 }
 
 pub(crate) struct Net {
     links: Mutex<Links>,
-    changes: Mark,
+    changes: Notify,
     began: Instant,
     /// How long a message takes at most, in milliseconds, but for one in some.
     delay_max: usize,
     /// What must never be said.
     alarm: Mutex<Option<String>>,
-    /// Every order that came to a drive, and when a new one last did.
-    orders: Mutex<(HashSet<(Slot, Order)>, Duration)>,
+    /// What came to drives, and when something new last did.
+    orders: Mutex<(Orders, Duration)>,
+    /// Every record of the ledger that came to a drive, by its nonce.
+    records: Mutex<HashMap<Bytes, Bytes>>,
 }
 
 impl Net {
@@ -71,16 +92,17 @@ impl Net {
             starts: 0,
             cut: BTreeSet::new(),
             paused: BTreeSet::new(),
-            events: Vec::new(),
+            trace: DefaultHasher::new(),
             messages: 0,
         };
         Arc::new(Self {
             links: Mutex::new(links),
-            changes: Mark::default(),
+            changes: Notify::new(),
             began: Instant::now(),
             delay_max,
             alarm: Mutex::default(),
             orders: Mutex::default(),
+            records: Mutex::default(),
         })
     }
 
@@ -94,10 +116,29 @@ impl Net {
     }
 
     /// A change comes to a drive.
-    pub(crate) fn arrives(&self, slot: Slot, order: Order) {
+    pub(crate) fn arrives(&self, pool: u16, register: &Register, head: &Head) {
         let (known, newest) = &mut *self.orders.lock();
-        if known.insert((slot, order)) {
-            *newest = self.age();
+        let known = known
+            .entry((pool, register.clone(), head.version))
+            .or_insert(Order::ZERO);
+        if *known < head.order {
+            (*known, *newest) = (head.order, self.age());
+        }
+    }
+
+    /// Whether no drive of a pool has seen a later change of this version.
+    pub(crate) fn is_newest(&self, pool: u16, register: Register, head: &Head) -> bool {
+        self.orders.lock().0.get(&(pool, register, head.version)) == Some(&head.order)
+    }
+
+    /// A record of the ledger comes to a drive. All are sealed by one key.
+    pub(crate) fn sealed(&self, record: &Bytes) {
+        let before = self
+            .records
+            .lock()
+            .insert(record.slice(9..21), record.clone());
+        if before.is_some_and(|before| before != record) {
+            self.alarm("a nonce was used twice".to_owned());
         }
     }
 
@@ -114,13 +155,24 @@ impl Net {
     pub(crate) fn note(&self, event: &[u64]) {
         let now = u64::try_from(self.began.elapsed().as_micros()).unwrap();
         let mut links = self.links.lock();
-        let event = [&[now, links.messages], event].concat();
-        links.events.push(event);
+        (now, links.messages, event).hash(&mut links.trace);
     }
 
-    /// What happened so far: its time, how many messages had been sent, and what it was.
-    pub(crate) fn events(&self) -> Vec<Vec<u64>> {
-        self.links.lock().events.clone()
+    /// What happened so far, in short.
+    pub(crate) fn trace(&self) -> String {
+        let links = self.links.lock();
+        format!(
+            "{} messages in {:?}: {:x}",
+            links.messages,
+            self.age(),
+            links.trace.finish()
+        )
+    }
+
+    /// Whether any process has died.
+    pub(crate) fn has_dead(&self) -> bool {
+        let links = self.links.lock();
+        links.starts > links.lives.len() as u64
     }
 
     /// Since when the world exists.
@@ -136,7 +188,7 @@ impl Net {
             links.lives[node] = links.starts;
             links.starts
         };
-        self.changes.advance();
+        self.changes.notify_waiters();
         Process { node, start }
     }
 
@@ -147,7 +199,7 @@ impl Net {
             links.lives[node] = 0;
             links.paused.remove(&node);
         }
-        self.changes.advance();
+        self.changes.notify_waiters();
     }
 
     pub(crate) fn lives(&self, process: Process) -> bool {
@@ -169,7 +221,7 @@ impl Net {
                 false => cuts.remove(&(from, to)),
             };
         }
-        self.changes.advance();
+        self.changes.notify_waiters();
     }
 
     /// Has a node's process stand still, or go on.
@@ -181,7 +233,7 @@ impl Net {
                 false => paused.remove(&node),
             };
         }
-        self.changes.advance();
+        self.changes.notify_waiters();
     }
 
     /// Whether a node answers another one now.
@@ -190,13 +242,6 @@ impl Net {
         let open = !links.cut.contains(&(from, to)) && !links.cut.contains(&(to, from));
         let awake = |node: usize| links.lives[node] > 0 && !links.paused.contains(&node);
         from == to && awake(to) || open && awake(from) && awake(to)
-    }
-
-    /// Whether a node and those that it reaches are more than half of all.
-    pub(crate) fn has_majority(&self, node: usize) -> bool {
-        let nodes = self.nodes();
-        let reached = (0..nodes).filter(|other| self.answers(node, *other));
-        reached.count() > nodes / 2
     }
 
     /// Returns when the process may go on; never if it is dead.
@@ -211,7 +256,7 @@ impl Net {
 
     /// Returns when a link or a process has changed.
     async fn news(&self) {
-        self.changes.reach(self.changes.get() + 1).await;
+        self.changes.notified().await;
     }
 
     fn is_awake(&self, process: Process) -> bool {
@@ -234,21 +279,25 @@ impl Net {
         Duration::from_millis(u64::from(slow))
     }
 
-    fn delay(&self) -> Duration {
+    fn delay(&self, traffic: Traffic) -> Duration {
+        let usual = match traffic {
+            Traffic::Data => self.delay_max,
+            Traffic::Control => self.delay_max.min(CONTROL_DELAY_MAX),
+        };
         let mut links = self.links.lock();
         links.messages += 1;
         // Most are as fast as that, and a few may be overtaken by whatever happens meanwhile.
         let most = match links.chance.below(64) {
-            0 => self.delay_max * 100,
-            1..=3 => self.delay_max * 10,
-            _ => self.delay_max,
+            0 => usual * 100,
+            1..=3 => usual * 10,
+            _ => usual,
         };
         links.chance.millis(0, most)
     }
 
     /// Takes a message to a process. `false` if it is lost.
-    async fn travel(&self, from: usize, to: Process) -> bool {
-        let delay = self.delay();
+    async fn travel(&self, from: usize, to: Process, traffic: Traffic) -> bool {
+        let delay = self.delay(traffic);
         if !delay.is_zero() {
             sleep(delay).await;
         }
@@ -276,6 +325,7 @@ impl Net {
         self: &Arc<Self>,
         from: Process,
         to: Process,
+        traffic: Traffic,
         work: impl FnOnce() -> F + Send + 'static,
     ) -> Sending<Result<T, Lost>>
     where
@@ -288,11 +338,16 @@ impl Net {
             let (tell, told) = oneshot::channel();
             let way = Arc::clone(&net);
             tokio::spawn(async move {
-                if !way.travel(from.node, to).await {
+                if !way.travel(from.node, to, traffic).await {
                     return;
                 }
-                let answer = work().await;
-                if way.travel(to.node, from).await {
+                let Ok(answer) = timeout(WORK_MAX, work()).await else {
+                    if way.lives(to) {
+                        way.alarm(format!("{} is never answered", std::any::type_name::<F>()));
+                    }
+                    return;
+                };
+                if way.travel(to.node, from, traffic).await {
                     // Who asked may have given up.
                     let _ = tell.send(answer);
                 }
@@ -312,6 +367,7 @@ impl Net {
         self: &Arc<Self>,
         from: Process,
         node: usize,
+        traffic: Traffic,
         work: impl FnOnce() -> F + Send + 'static,
     ) -> Sending<Result<T, Lost>>
     where
@@ -319,7 +375,7 @@ impl Net {
         F: Future<Output = T> + Send,
     {
         match self.process(node) {
-            Some(to) => self.call(from, to, work),
+            Some(to) => self.call(from, to, traffic, work),
             None => {
                 let net = Arc::clone(self);
                 Box::pin(async move {

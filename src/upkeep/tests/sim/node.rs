@@ -1,85 +1,109 @@
-//! A node's process: the real store and its upkeep, what the ledger tells them, and the way to others.
+//! A node's process: the real ledger, store and upkeep, and what stands in for gossip and for the care of seats.
 
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use drive::{Drive, Fault, Status, Twin};
-use futures_util::future::join_all;
-use ledger::{Command, DriveSeat, Grant, Lease, State};
-use store::{Holders, Sending, Sent, SetConfig, Store};
+use ledger::{ClusterSecret, Command, DriveSeat, Ledger, LedgerConfig, NodeConfig};
+use placement::Holder;
+use store::{SetConfig, Store};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep, timeout};
-use types::{Epoch, Slot};
-use upkeep::{Pace, Upkeep};
+use tokio::time::{Instant, sleep};
+use types::{Epoch, NodeId, StartId};
+use upkeep::{Follower, Pace, Upkeep};
 
-use crate::books::number;
+use crate::chance::Chance;
 use crate::far::{Bay, Far};
-use crate::mark::Mark;
 use crate::mutants::{Mutant, fences_of_a_peer};
-use crate::net::{Lost, Process};
+use crate::net::Process;
+use crate::oracles::compare_views;
+use crate::ways::{Line, Way, number};
 use crate::world::{World, deployment};
 
-/// How long an errand may take.
-const ERRAND_WITHIN: Duration = Duration::from_secs(45);
-/// How long the store may take to hear what the ledger knows.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 /// How often drives of other nodes are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
-/// How often leases are looked at that drives may have refused.
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// A process that was not heard of for so long is taken for dead.
+const SILENT_MAX: Duration = Duration::from_millis(1_500);
 
-/// A process that lives.
+/// A process that lives, as far as it has come.
+#[derive(Default)]
 pub(crate) struct Node {
+    pub(crate) ledger: OnceLock<Arc<Ledger>>,
+    pub(crate) rooms: OnceLock<Arc<Rooms>>,
+}
+
+/// A process that serves.
+pub(crate) struct Rooms {
     pub(crate) process: Process,
+    pub(crate) ledger: Arc<Ledger>,
     pub(crate) store: Arc<Store>,
     pub(crate) upkeep: Upkeep,
-    _tasks: JoinSet<()>,
+}
+
+/// What leases call a process.
+pub(crate) fn holder(world: &World, process: Process) -> Holder {
+    let start = match world.plan.mutant {
+        Some(Mutant::RestartInEpoch) => 1,
+        _ => process.start,
+    };
+    (NodeId::new(number(process.node)), StartId::new(start))
 }
 
 impl Node {
-    /// Starts a process on a node.
-    pub(crate) fn start(world: &Arc<World>, node: usize) -> Self {
-        let me = world.net.start(node);
-        let sets: Vec<Vec<Far>> = world
-            .bays
-            .iter()
-            .map(|set| {
-                set.iter()
-                    .map(|bay| Far::new(&world.net, me, bay, world.plan.mutant))
-                    .collect()
-            })
-            .collect();
-        let view = world.books.view(node);
-        let config = |(set, fars): (usize, &Vec<Far>)| SetConfig {
+    /// All that a process does, until its death.
+    pub(crate) async fn live(self: Arc<Self>, world: Arc<World>, me: Process) {
+        tokio::select! {
+            biased;
+            () = world.net.death(me) => {}
+            () = self.serve(&world, me) => {}
+        }
+        let ledger = self.ledger.get().cloned();
+        drop(self);
+        // It reaches neither drives nor nodes any more, but its timers would go on.
+        if let Some(ledger) = ledger {
+            ledger.close().await;
+        }
+    }
+
+    async fn serve(&self, world: &Arc<World>, me: Process) {
+        let ledger = open_ledger(world, me).await;
+        self.ledger.get_or_init(|| Arc::clone(&ledger));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(compare_views(Arc::clone(world), Arc::clone(&ledger)));
+        while ledger.barrier().await.is_err() || ledger.view().deployment.is_empty() {
+            sleep(world.plan.gossip_every).await;
+        }
+        let sets: Vec<Vec<Far>> = world.bays.iter().map(|set| fars(world, me, set)).collect();
+        let config = |fars: &Vec<Far>| SetConfig {
             deployment: deployment(),
-            pool: 0,
-            drives: fars
-                .iter()
-                .cloned()
-                .map(|far| Arc::new(far) as Arc<dyn Drive>)
-                .collect(),
+            pool: fars[0].identity().pool,
+            drives: drives(fars),
             standard: world.plan.geometry,
             reduced: world.plan.geometry,
-            membership: membership(world, &view, set),
+            membership: membership(&ledger, &fars[0]),
         };
-        let told = Arc::new(Mark::default());
+        let (tell, told) = watch::channel(0);
         let way = Way {
             world: Arc::clone(world),
             me,
-            told: Arc::clone(&told),
+            ledger: Arc::clone(&ledger),
+            told,
         };
-        let configs = (0..).zip(&sets).map(config).collect();
-        let store = Arc::new(Store::new(deployment(), configs, Arc::new(way)));
-        let mut tasks = JoinSet::new();
-        tasks.spawn(follow(Arc::clone(world), Arc::clone(&store), me, told));
-        tasks.spawn(async move {
-            loop {
-                sleep(LOOK_EVERY).await;
-                sets.iter().flatten().for_each(Far::look);
-            }
-        });
-        tasks.spawn(attend(Arc::clone(world), Arc::clone(&store), me));
+        let store = Arc::new(Store::new(
+            deployment(),
+            sets.iter().map(config).collect(),
+            Arc::new(way),
+        ));
+        store.set_homes(&upkeep::homes_of(&ledger.view().pools));
+        let (node, start) = holder(world, me);
+        let follow = Follower::new(node, start).run(Arc::clone(&ledger), Arc::clone(&store), tell);
+        tasks.spawn(drowsy(Arc::clone(world), me, follow));
+        tasks.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
+        tasks.spawn(grant(Arc::clone(world), me, Arc::clone(&ledger)));
         let pace = Pace {
             scrub_every: Duration::MAX,
             uploads_age_max: Duration::MAX,
@@ -87,162 +111,119 @@ impl Node {
             retry_max: Duration::from_secs(30),
             ..Pace::default()
         };
-        Self {
-            process: me,
-            upkeep: Upkeep::start(Arc::clone(&store), pace),
-            store,
-            _tasks: tasks,
+        let upkeep = Upkeep::start(Arc::clone(&store), pace);
+        let rooms = self.rooms.get_or_init(|| {
+            Arc::new(Rooms {
+                process: me,
+                ledger,
+                store,
+                upkeep,
+            })
+        });
+        tasks.spawn(Arc::clone(rooms).attend(Arc::clone(world)));
+        loop {
+            sleep(LOOK_EVERY).await;
+            sets.iter().flatten().for_each(Far::look);
         }
     }
 }
 
-/// The way to the holders of slots, as this node reads the ledger.
-struct Way {
-    world: Arc<World>,
-    me: Process,
-    told: Arc<Mark>,
+fn fars(world: &World, me: Process, bays: &[Arc<Bay>]) -> Vec<Far> {
+    bays.iter()
+        .map(|bay| Far::new(&world.net, me, bay, world.plan.mutant))
+        .collect()
 }
 
-impl Way {
-    fn bring(&self, node: usize, errand: Bytes) -> Sending<Result<Bytes, Sent>> {
-        let world = Arc::clone(&self.world);
-        let work = move || async move {
-            // The process that it was sent to lives, or it would not have arrived.
-            let store = world.store(node).unwrap();
-            store.answer(store.receive(errand)).await
-        };
-        let call = self.world.net.call_node(self.me, node, work);
-        Box::pin(async move {
-            match timeout(ERRAND_WITHIN, call).await {
-                Ok(Ok(answer)) => Ok(answer),
-                Ok(Err(Lost::Unsent)) => Err(Sent::NotOrdered("not reached".into())),
-                _ => Err(Sent::Unknown("unheard".into())),
-            }
-        })
-    }
+fn drives(fars: &[Far]) -> Vec<Arc<dyn Drive>> {
+    fars.iter().map(|far| Arc::new(far.clone()) as _).collect()
 }
 
-impl Holders for Way {
-    fn send(&self, slot: Slot, errand: Bytes) -> Sending<Result<Bytes, Sent>> {
-        let lease = self
-            .world
-            .books
-            .view(self.me.node)
-            .leases
-            .get(slot.index())
-            .copied();
-        let nodes = 0..self.world.net.nodes();
-        let holder = lease.and_then(|lease| nodes.clone().find(|node| number(*node) == lease.node));
-        match holder.filter(|node| *node != self.me.node) {
-            Some(node) if self.world.plan.mutant == Some(Mutant::SendTwice) => {
-                let (first, second) = (self.bring(node, errand.clone()), self.bring(node, errand));
-                Box::pin(async move {
-                    match first.await {
-                        Err(Sent::Unknown(_)) => second.await,
-                        answer => answer,
-                    }
-                })
-            }
-            Some(node) => self.bring(node, errand),
-            None => Box::pin(async { Err(Sent::NotOrdered("it is being handed over".into())) }),
-        }
-    }
-
-    fn send_all(&self, errand: Bytes) -> Sending<Vec<Result<Bytes, Sent>>> {
-        let nodes = 0..self.world.net.nodes();
-        let others = nodes.filter(|node| *node != self.me.node);
-        let answers: Vec<_> = others
-            .map(|node| self.bring(node, errand.clone()))
-            .collect();
-        Box::pin(join_all(answers))
-    }
-
-    fn catch_up(&self) -> Sending<()> {
-        let (world, me, told) = (Arc::clone(&self.world), self.me, Arc::clone(&self.told));
-        Box::pin(async move {
-            let caught_up = async {
-                if world.books.barrier(me).await {
-                    told.reach(world.books.reading(me.node).get()).await;
-                }
-            };
-            let _ = timeout(CATCH_UP_WITHIN, caught_up).await;
-        })
-    }
-}
-
-fn is_mine(lease: &Lease, me: Process, mutant: Option<Mutant>) -> bool {
-    let any_start = mutant == Some(Mutant::RestartInEpoch);
-    lease.node == number(me.node) && (lease.start == me.start || any_start)
-}
-
-/// The set's membership index, as a node reads it.
-fn membership(world: &World, state: &State, set: usize) -> Epoch {
-    match world.plan.mutant {
-        // Their first entry seated all drives.
-        Some(Mutant::OldMembership) => Epoch::new(0, 1),
-        _ => state.membership(0, u16::try_from(set).unwrap()),
-    }
-}
-
-/// Tells the store what its node reads: leases first, then admissions.
-async fn follow(world: Arc<World>, store: Arc<Store>, me: Process, told: Arc<Mark>) {
-    let books = &world.books;
-    let reading = books.reading(me.node);
-    let mut ticks = interval(RENEW_EVERY);
-    let mut leases: Vec<Lease> = Vec::new();
+/// Opens it as soon as enough drives are there.
+async fn open_ledger(world: &Arc<World>, me: Process) -> Arc<Ledger> {
+    let node = NodeConfig {
+        pools: [0].into(),
+        ..NodeConfig::default()
+    };
     loop {
-        let read = reading.get();
-        let state = books.view(me.node);
-        tell(&world, &state, &leases, &store, me);
-        leases.clone_from(&state.leases);
-        told.set(read);
-        tokio::select! {
-            biased;
-            () = reading.reach(read + 1) => {}
-            _ = ticks.tick() => renew(&world, &store, &leases, me).await,
-        }
-    }
-}
-
-fn tell(world: &World, state: &State, before: &[Lease], store: &Store, me: Process) {
-    for (slot, lease) in (0..).zip(&state.leases) {
-        if before.get(usize::from(slot)) == Some(lease) || lease.node == 0 {
-            continue;
-        }
-        match is_mine(lease, me, world.plan.mutant) {
-            true => store.grant(Slot::new(slot), lease.epoch()),
-            false => store.elsewhere(Slot::new(slot), lease.epoch()),
-        }
-    }
-    for set in 0..world.bays.len() {
-        let number = u16::try_from(set).unwrap();
-        store.admit(0, number, membership(world, state, set));
-    }
-}
-
-/// Asks for new leases on slots that drives refused this process.
-async fn renew(world: &World, store: &Store, leases: &[Lease], me: Process) {
-    let lost =
-        |(slot, lease): &(u16, &Lease)| is_mine(lease, me, None) && !store.holds(Slot::new(*slot));
-    let lost = (0..).zip(leases).filter(lost);
-    let slots: Vec<u16> = lost.map(|(slot, _)| slot).collect();
-    if !slots.is_empty() {
-        let grant = Grant {
-            node: number(me.node),
-            start: me.start,
-            slots,
+        let net = Arc::clone(&world.net);
+        let live = move || {
+            (0..net.nodes())
+                .filter(|node| net.answers(me.node, *node))
+                .map(number)
+                .collect()
         };
-        // It is tried again if it fails.
-        let _ = world
-            .books
-            .propose(
-                me,
-                Command::Lease {
-                    grants: vec![grant],
-                },
-            )
-            .await;
+        let drives = drives(&fars(world, me, &world.mirrors[me.node]));
+        let config = LedgerConfig {
+            nodes: (0..world.plan.nodes)
+                .map(|at| (number(at), node.clone()))
+                .collect(),
+            wire: Arc::new(Line(Arc::clone(world), me)),
+            live: Arc::new(live),
+            snapshot_every: world.plan.snapshot_every,
+            ..LedgerConfig::alone(drives, ClusterSecret::from_bytes([7; 32]), number(me.node))
+        };
+        match Ledger::open(config).await {
+            Ok(ledger) => return ledger,
+            Err(ledger::Error::TooFewDrives) => sleep(LOOK_EVERY).await,
+            Err(error) => panic!("the ledger of {me:?} does not open: {error}"),
+        }
     }
+}
+
+/// Does this, but while there is trouble goes on only some time after it could.
+async fn drowsy(world: Arc<World>, me: Process, work: impl Future<Output = ()>) {
+    let (mut work, mut chance) = (pin!(work), Chance::new(world.plan.seed, 100 + me.start));
+    loop {
+        let mut is_woken = false;
+        let is_done = poll_fn(|context| match std::mem::replace(&mut is_woken, true) {
+            false => work.as_mut().poll(context).map(|()| true),
+            true => Poll::Ready(false),
+        });
+        if is_done.await {
+            return;
+        }
+        if !world.is_calm() {
+            sleep(chance.millis(0, world.plan.lag_max)).await;
+        }
+        world.net.breathe(me).await;
+    }
+}
+
+/// Grants slots to the processes that this one hears of, be it through another.
+async fn grant(world: Arc<World>, me: Process, ledger: Arc<Ledger>) {
+    let ((tell, serving), (_changed, changes)) = (watch::channel(Vec::new()), watch::channel(0));
+    let gossip = async {
+        let (net, mut heard) = (&world.net, vec![None; world.plan.nodes]);
+        loop {
+            for (node, heard) in heard.iter_mut().enumerate() {
+                if (0..net.nodes()).any(|by| net.answers(me.node, by) && net.answers(by, node)) {
+                    *heard = world
+                        .rooms(node)
+                        .map(|rooms| (rooms.process, Instant::now()));
+                }
+            }
+            let lately = heard
+                .iter()
+                .flatten()
+                .filter(|(_, at)| at.elapsed() < SILENT_MAX);
+            tell.send_replace(
+                lately
+                    .map(|(process, _)| holder(&world, *process))
+                    .collect(),
+            );
+            sleep(world.plan.gossip_every).await;
+        }
+    };
+    tokio::join!(
+        gossip,
+        upkeep::grant_slots(ledger, || serving.borrow().clone(), changes)
+    );
+}
+
+/// The membership index of a drive's set.
+fn membership(ledger: &Ledger, drive: &impl Drive) -> Epoch {
+    let identity = drive.identity();
+    ledger.view().membership(identity.pool, identity.set)
 }
 
 /// What the ledger calls a drive.
@@ -256,69 +237,71 @@ pub(crate) fn seat_of(twin: &Twin) -> DriveSeat {
     }
 }
 
-/// Looks after the node's own seats: an empty drive is admitted and then rebuilt before it votes.
-async fn attend(world: Arc<World>, store: Arc<Store>, me: Process) {
-    loop {
-        sleep(world.plan.look_every).await;
-        let own = world
-            .bays
-            .iter()
-            .flatten()
-            .filter(|bay| bay.node == me.node);
-        for bay in own {
-            if let Some(guest) = bay.guest() {
-                // What fails is tried again.
-                let _ = welcome(&world, &store, me, bay, &guest).await;
-            } else if bay.twin().status() == Status::Joining {
-                let _ = let_vote(&world, &store, me, bay).await;
+impl Rooms {
+    /// Moves keys, and looks after the node's own seats: an empty drive is admitted and then rebuilt before it votes.
+    /// What fails is tried again.
+    async fn attend(self: Arc<Self>, world: Arc<World>) {
+        loop {
+            sleep(world.plan.look_every).await;
+            if self.store.moves() {
+                let _ = upkeep::relocate(&self.ledger, &self.store).await;
+            }
+            for bay in world
+                .bays
+                .iter()
+                .flatten()
+                .filter(|bay| bay.node == self.process.node)
+            {
+                if let Some(guest) = bay.guest() {
+                    self.welcome(&world, bay, &guest).await;
+                } else if bay.twin().status() == Status::Joining {
+                    self.let_vote(bay).await;
+                }
             }
         }
     }
-}
 
-/// Has the ledger admit a drive, which then refuses all that is older, and takes its seat.
-async fn welcome(
-    world: &World,
-    store: &Store,
-    me: Process,
-    bay: &Bay,
-    guest: &Twin,
-) -> Result<(), String> {
-    let seat = seat_of(guest);
-    world.books.propose(me, Command::Admit { seat }).await?;
-    store.catch_up().await;
-    let membership = membership(world, &world.books.view(me.node), bay.set);
-    if world.plan.mutant == Some(Mutant::FencesFromPeers) {
-        let peers = world.bays[bay.set]
-            .iter()
-            .filter(|peer| peer.place != bay.place);
-        fences_of_a_peer(&peers.last().unwrap().twin(), guest);
-    } else {
-        let shut_out = store.shut_out_older(guest, membership).await;
-        shut_out.map_err(|error| error.to_string())?;
-    }
-    world.net.breathe(me).await;
-    bay.take();
-    if world.plan.mutant == Some(Mutant::EmptyVotes) {
+    /// Has the ledger admit a drive, which then refuses all that is older, and takes its seat.
+    async fn welcome(&self, world: &World, bay: &Bay, guest: &Twin) -> Option<()> {
         let seat = seat_of(guest);
-        world.books.propose(me, Command::Activate { seat }).await?;
+        self.ledger.propose(Command::Admit { seat }).await.ok()?;
+        self.store.catch_up().await;
+        if world.plan.mutant == Some(Mutant::FencesFromPeers) {
+            let peer = world.bays[bay.set]
+                .iter()
+                .rfind(|peer| peer.place != bay.place)?;
+            fences_of_a_peer(&peer.twin(), guest);
+        } else {
+            let membership = membership(&self.ledger, guest);
+            self.store.shut_out_older(guest, membership).await.ok()?;
+        }
+        if world.plan.mutant == Some(Mutant::EmptyVotes) {
+            let seat = seat_of(guest);
+            self.ledger.propose(Command::Activate { seat }).await.ok()?;
+        }
+        world.net.breathe(self.process).await;
+        bay.take();
+        self.store.returned(bay.set, bay.place);
+        Some(())
     }
-    store.returned(bay.set, bay.place);
-    Ok(())
-}
 
-/// Lets a drive vote that holds everything, as the recounts of all nodes say.
-async fn let_vote(world: &World, store: &Store, me: Process, bay: &Bay) -> Result<(), String> {
-    let sound = store.sound().await;
-    let seat = store::Seat {
-        set: bay.set,
-        place: bay.place,
-        membership: membership(world, &world.books.view(me.node), bay.set),
-    };
-    if sound.contains(&seat) {
-        let seat = seat_of(&bay.twin());
-        world.books.propose(me, Command::Activate { seat }).await?;
-        bay.twin().mend(Fault::Joining);
+    /// Lets a drive vote that holds everything, as the recounts of all nodes say.
+    async fn let_vote(&self, bay: &Bay) {
+        let (sound, twin) = (self.store.sound().await, bay.twin());
+        let rebuilt = store::Seat {
+            set: bay.set,
+            place: bay.place,
+            membership: membership(&self.ledger, &twin),
+        };
+        let seat = seat_of(&twin);
+        if sound.contains(&rebuilt)
+            && self
+                .ledger
+                .propose(Command::Activate { seat })
+                .await
+                .is_ok()
+        {
+            twin.mend(Fault::Joining);
+        }
     }
-    Ok(())
 }
