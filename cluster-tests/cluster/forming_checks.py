@@ -133,6 +133,23 @@ def a_clock_that_is_hours_off_is_told_on_both_sides(plan):
         serves(lab, stored, "its clock is right again")
 
 
+@check
+@needs(3)
+def a_clock_that_is_days_ahead_ends_no_upload(plan):
+    with plan.lab(clocks=True) as lab:
+        lab.start()
+        odd, other = lab.nodes[1], lab.nodes[0]
+        place = {"Bucket": other.bucket(), "Key": "open"}
+        place["UploadId"] = other.s3.create_multipart_upload(**place)["UploadId"]
+        other.s3.upload_part(**place, PartNumber=1, Body=b"x")
+        odd.kill()
+        odd.clock.set(48 * HOUR)
+        odd.start()
+        # A node looks for old uploads as it starts, and nothing tells that it did not.
+        time.sleep(3)
+        equal(len(other.s3.list_parts(**place)["Parts"]), 1, "the parts")
+
+
 def files(drive):
     return {path.relative_to(drive): path.read_bytes() for path in drive.rglob("*") if path.is_file()}
 

@@ -23,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 use upkeep::{Pace, Paces, Rewrapper, Upkeep};
 
 use crate::administration::Administration;
+use crate::around::Around;
 use crate::audit::Audit;
 use crate::banner::{Access, Start, access_warning, render};
 use crate::begun::{Begun, alone};
@@ -387,7 +388,8 @@ impl Chores {
             ties,
             ..
         } = begun;
-        let upkeep = Upkeep::start(Arc::clone(store), paces.clone());
+        let around = Around::new(ties.as_ref());
+        let upkeep = Upkeep::start_in(Arc::clone(store), paces.clone(), around);
         tokio::spawn(rebuild::watch(
             Arc::clone(formed),
             Arc::clone(ledger),

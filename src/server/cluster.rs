@@ -34,6 +34,7 @@ use crate::root_key::RootKey;
 
 pub use begin::ClusterError;
 pub(crate) use begin::begin;
+pub(crate) use clocks::most_agree;
 pub(crate) use facts::{clock_ms, drive_fact};
 use found::Founder;
 pub(crate) use growth::known_to_all;

@@ -5,6 +5,7 @@
 
 mod administration;
 mod anew;
+mod around;
 mod assemble;
 mod audit;
 mod banner;

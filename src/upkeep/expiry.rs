@@ -7,11 +7,17 @@ use store::Store;
 use types::Timestamp;
 
 use crate::pace::Paces;
+use crate::surroundings::Surroundings;
 
 /// Looks now and then for uploads that are too old.
-pub(crate) async fn run(store: Arc<Store>, mut paces: Paces) {
+pub(crate) async fn run(store: Arc<Store>, mut paces: Paces, around: Arc<dyn Surroundings>) {
     loop {
         let now = now();
+        // By a clock that is a day ahead, every upload of the cluster is too old.
+        if !around.agree_on(now) {
+            paces.rest(|pace| pace.look_every).await;
+            continue;
+        }
         let before = begun_before(now, paces.now().uploads_age_max);
         match store.expire_uploads(before, now).await {
             Ok(0) => {}

@@ -17,6 +17,7 @@ mod recount;
 mod rewrap;
 mod scrub;
 mod stats;
+mod surroundings;
 mod treatment;
 mod upkeep;
 
@@ -28,5 +29,6 @@ pub use lessor::grant_slots;
 pub use pace::{Pace, Paces};
 pub use rewrap::Rewrapper;
 pub use stats::UpkeepStats;
+pub use surroundings::Surroundings;
 pub use treatment::{Treated, Treatment};
 pub use upkeep::Upkeep;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::pace::{Paces, pause};
 use crate::stats::UpkeepStats;
+use crate::surroundings::{Surroundings, Unknown};
 use crate::{expiry, recount, scrub};
 
 /// Upkeep of a store. It ends with [`Upkeep::stop`], or when this is dropped: at any instant,
@@ -25,7 +26,11 @@ impl Upkeep {
     /// and old uploads every few hours. Must be called
     /// within a tokio runtime, once the store has its leases.
     pub fn start(store: Arc<Store>, paces: impl Into<Paces>) -> Self {
-        let paces = paces.into();
+        Self::start_in(store, paces.into(), Arc::new(Unknown))
+    }
+
+    /// The same, with regard to what goes on around the store.
+    pub fn start_in(store: Arc<Store>, paces: Paces, around: Arc<dyn Surroundings>) -> Self {
         let stats = Arc::new(UpkeepStats::default());
         let (tell, sound) = watch::channel(Vec::new());
         let mut tasks = JoinSet::new();
@@ -36,7 +41,7 @@ impl Upkeep {
         ));
         let recounting = recount::run(Arc::clone(&store), paces.clone(), Arc::clone(&stats), tell);
         tasks.spawn(recounting);
-        tasks.spawn(expiry::run(Arc::clone(&store), paces.clone()));
+        tasks.spawn(expiry::run(Arc::clone(&store), paces.clone(), around));
         tasks.spawn(scrub::run(store, paces, Arc::clone(&stats)));
         Self {
             stats,
@@ -87,6 +92,7 @@ async fn heal_hints(store: Arc<Store>, paces: Paces, stats: Arc<UpkeepStats>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::time::Duration;
 
     use bytes::Bytes;
@@ -99,6 +105,17 @@ mod tests {
 
     use super::*;
     use crate::{Pace, Treatment, holdings};
+
+    #[derive(Default)]
+    struct Around {
+        agree: AtomicBool,
+    }
+
+    impl Surroundings for Around {
+        fn agree_on(&self, _: Timestamp) -> bool {
+            self.agree.load(Ordering::Relaxed)
+        }
+    }
 
     fn twins() -> Vec<Twin> {
         let twin = |place: u8| {
@@ -341,5 +358,24 @@ mod tests {
         seconds(1).await;
         upkeep.stop().await;
         assert_eq!(Arc::strong_count(&store), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_upload_is_given_up_by_a_clock_that_others_do_not_share() {
+        let store = store(&twins(), 1);
+        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let new = store::NewUpload {
+            properties: Properties::default(),
+            class: StorageClass::Standard,
+            now: Timestamp::from_millis(0),
+        };
+        let upload = store.create_upload(bucket, &key, &new).await.unwrap();
+        let around = Arc::new(Around::default());
+        let _upkeep = Upkeep::start_in(Arc::clone(&store), pace().into(), around.clone());
+        seconds(10).await;
+        assert!(store.upload(bucket, &key, upload).await.is_ok());
+        around.agree.store(true, Ordering::Relaxed);
+        seconds(10).await;
+        assert!(store.upload(bucket, &key, upload).await.is_err());
     }
 }

@@ -1,5 +1,5 @@
 //! Tells when the clocks of nodes are far apart. Nothing that keeps data safe looks at a clock, but requests are
-//! signed by one: those of a client that is right for one node are refused by another.
+//! signed by one: those of a client that is right for one node are refused by another. And uploads grow old by one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,6 +61,13 @@ impl Clocks {
     }
 }
 
+/// Whether more than half of so many nodes have about this node's time, by what the others told.
+pub(crate) fn most_agree(own_ms: u64, told_ms: impl Iterator<Item = u64>, nodes: usize) -> bool {
+    let near = told_ms.filter(|told| Duration::from_millis(told.abs_diff(own_ms)) <= APART_MAX);
+    let agreeing = 1 + near.count();
+    agreeing > nodes / 2
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,5 +83,15 @@ mod tests {
         assert_eq!(hear(12 * HOUR + 1000, 12 * HOUR), "", "said long ago");
         assert_eq!(hear(13 * HOUR, 13 * HOUR), "right again");
         assert!(hear(14 * HOUR, 16 * HOUR).starts_with("7200 s behind this node's"));
+    }
+
+    #[test]
+    fn a_clock_counts_if_most_nodes_share_it() {
+        const DAY: u64 = 86_400_000;
+        let agree = |own, told: &[u64]| most_agree(own, told.iter().copied(), 4);
+        assert!(agree(DAY, &[DAY - 900, DAY + 900, 2 * DAY]));
+        assert!(!agree(2 * DAY, &[DAY, DAY, DAY]));
+        assert!(!agree(2 * DAY, &[DAY, DAY, 2 * DAY]), "half of them");
+        assert!(!agree(DAY, &[]), "nobody was heard yet");
     }
 }
