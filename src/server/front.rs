@@ -155,6 +155,7 @@ mod tests {
                 online: 2,
                 local: 2,
                 healing: 0,
+                local_healing: 0,
             };
             HealthView {
                 phase: Phase::Serving,

@@ -11,7 +11,7 @@ pub(crate) enum Probe {
     Ready,
     /// `cluster`: can every set be written?
     Write,
-    /// `cluster?maintenance=true`: could every set be written without this node's drives?
+    /// `cluster?maintenance=true`: could every set be read and written without this node's drives?
     Maintenance,
     /// `cluster/read`: can every set be read?
     Read,
@@ -61,6 +61,8 @@ pub(crate) struct SetHealth {
     pub(crate) local: usize,
     /// Drives that answer and are being rebuilt.
     pub(crate) healing: usize,
+    /// Those of them that are this node's.
+    pub(crate) local_healing: usize,
 }
 
 impl SetHealth {
@@ -75,18 +77,35 @@ impl SetHealth {
         self.geometry.read_quorum().max(self.geometry.data())
     }
 
-    /// Whether the set can be read.
+    /// Whether the set can be read, all of it: a drive that is being rebuilt may lack any shard.
     pub(crate) fn is_readable(&self) -> bool {
+        self.voting() >= self.read_quorum()
+    }
+
+    /// Whether the set can be written. A drive that is being rebuilt takes a write, but has no say
+    /// in what was there before.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.online >= self.write_quorum(self.online)
+            && self.voting() >= self.geometry.read_quorum()
+    }
+
+    /// Whether requests are worth sending: what is new, or rebuilt already, is served.
+    fn answers(&self) -> bool {
         self.online >= self.read_quorum()
     }
 
-    /// Whether the set can be written.
-    pub(crate) fn is_writable(&self) -> bool {
-        self.is_writable_with(self.online)
+    /// Whether the set could be read and written without this node.
+    fn can_spare_node(&self) -> bool {
+        let rest = Self {
+            online: self.online.saturating_sub(self.local),
+            healing: self.healing.saturating_sub(self.local_healing),
+            ..*self
+        };
+        rest.is_readable() && rest.is_writable()
     }
 
-    fn is_writable_with(&self, online: usize) -> bool {
-        online >= self.write_quorum(online)
+    fn voting(&self) -> usize {
+        self.online.saturating_sub(self.healing)
     }
 }
 
@@ -123,19 +142,19 @@ pub(crate) fn answer(probe: Probe, view: &HealthView) -> Answer {
     let most = |quorum: &dyn Fn(&SetHealth) -> usize| {
         view.sets.iter().map(quorum).max().unwrap_or(0).to_string()
     };
-    let readable = view.sets.iter().all(SetHealth::is_readable);
+    let all = |is: fn(&SetHealth) -> bool| view.sets.iter().all(is);
     match probe {
         Probe::Live => plain(true, 503),
-        Probe::Ready => plain(readable && view.phase == Phase::Serving, 503),
+        Probe::Ready => plain(all(SetHealth::answers) && view.phase == Phase::Serving, 503),
         Probe::Read => {
-            let mut answer = plain(readable, 503);
+            let mut answer = plain(all(SetHealth::is_readable), 503);
             answer
                 .headers
                 .push(("x-minio-read-quorum", most(&SetHealth::read_quorum)));
             answer
         }
-        Probe::Write => with_write_headers(plain(writable(view, 0), 503), view),
-        Probe::Maintenance => with_write_headers(plain(writable(view, 1), 412), view),
+        Probe::Write => with_write_headers(plain(all(SetHealth::is_writable), 503), view),
+        Probe::Maintenance => with_write_headers(plain(all(SetHealth::can_spare_node), 412), view),
     }
 }
 
@@ -144,13 +163,6 @@ fn plain(good: bool, bad: u16) -> Answer {
         status: if good { 200 } else { bad },
         headers: Vec::new(),
     }
-}
-
-/// Whether every set can be written with its local drives taken away `times` times.
-fn writable(view: &HealthView, times: usize) -> bool {
-    view.sets
-        .iter()
-        .all(|set| set.is_writable_with(set.online.saturating_sub(set.local * times)))
 }
 
 fn with_write_headers(mut answer: Answer, view: &HealthView) -> Answer {
@@ -187,6 +199,7 @@ mod tests {
             online,
             local,
             healing: 0,
+            local_healing: 0,
         }
     }
 
@@ -286,5 +299,22 @@ mod tests {
         for (path, query, expected) in table {
             assert_eq!(Probe::parse(path, query), expected, "{path}?{query:?}");
         }
+    }
+
+    #[test]
+    fn no_node_is_spared_whose_shards_are_needed() {
+        let of = |online, healing, local_healing| {
+            let set = SetHealth {
+                healing,
+                local_healing,
+                ..set(12, 4, online, 4)
+            };
+            statuses(&view(Phase::Serving, vec![set]))
+        };
+        assert_eq!(of(16, 4, 0), [200, 200, 200, 412, 200], "another is new");
+        assert_eq!(of(16, 4, 4), [200, 200, 200, 200, 200], "this one is new");
+        assert_eq!(of(15, 0, 0), [200, 200, 200, 412, 200], "a drive is away");
+        assert_eq!(of(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
+        assert_eq!(of(12, 5, 0), [200, 200, 503, 412, 503], "too few votes");
     }
 }

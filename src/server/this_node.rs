@@ -160,6 +160,7 @@ impl Node for ThisNode {
                 online: count(&online),
                 local: count(&own),
                 healing: count(&|seat| seat.status() == Status::Joining),
+                local_healing: count(&|seat| own(seat) && seat.status() == Status::Joining),
             }
         };
         let used = self.formed.sets.iter();

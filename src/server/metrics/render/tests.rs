@@ -25,6 +25,7 @@ fn facts() -> Facts {
         online: 1,
         local: 1,
         healing: 0,
+        local_healing: 0,
     };
     Facts {
         server: "127.0.0.1:9000".to_owned(),
