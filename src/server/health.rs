@@ -44,6 +44,8 @@ pub(crate) enum Phase {
     Starting,
     /// It serves.
     Serving,
+    /// It refuses requests: it was cut off for too long to know who may do what.
+    Stale,
     /// It was told to stop, and finishes what is in flight.
     Draining,
 }
@@ -234,6 +236,7 @@ mod tests {
             (view(Phase::Serving, four(3)), [200, 200, 200, 412, 200]),
             (view(Phase::Serving, four(2)), [200, 200, 503, 412, 200]),
             (view(Phase::Serving, four(1)), [200, 503, 503, 412, 503]),
+            (view(Phase::Stale, four(4)), [200, 503, 200, 412, 200]),
             (view(Phase::Draining, four(4)), [200, 503, 200, 412, 200]),
             (
                 view(Phase::Serving, vec![set(12, 4, 16, 4)]),

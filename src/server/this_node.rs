@@ -147,6 +147,8 @@ impl Node for ThisNode {
     fn health(&self) -> HealthView {
         let phase = if *self.draining.borrow() {
             Phase::Draining
+        } else if self.access.check_age().is_err() {
+            Phase::Stale
         } else {
             Phase::Serving
         };
