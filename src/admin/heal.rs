@@ -188,9 +188,8 @@ pub(crate) async fn background(call: &Call) -> Result<Answer, S3Error> {
     let offline: Vec<&String> = offline.map(|node| &node.address).collect();
     let vitals = call.deployment.vitals().await;
     let mut sets: BTreeMap<(usize, usize), Vec<Value>> = BTreeMap::new();
-    // Each node recounts the keys of its own slots.
     let counts = vitals.values().flatten().map(|vitals| vitals.recount);
-    let (seen, all) = counts.fold((0, 0), |(seen, all), one| (seen + one.0, one.1.max(all)));
+    let (seen, all) = hindmost(counts);
     for node in &nodes {
         for drive in &node.drives {
             let mut told = disk(drive);
@@ -217,4 +216,21 @@ pub(crate) async fn background(call: &Call) -> Result<Answer, S3Error> {
         "sets": sets.into_iter().map(set).collect::<Vec<_>>(),
         "sc_parity": { "STANDARD": standard, "REDUCED_REDUNDANCY": reduced },
     }))
+}
+
+/// Each node walks by all keys and heals its own: a rebuild is as far as the one with the most left.
+fn hindmost(counts: impl Iterator<Item = (u64, u64)>) -> (u64, u64) {
+    let last = counts.max_by_key(|&(seen, all)| (all.saturating_sub(seen), all));
+    last.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rebuild_is_as_far_as_the_last_node() {
+        let counts = [(90, 90), (20, 100), (60, 100)];
+        assert_eq!(hindmost(counts.into_iter()), (20, 100));
+    }
 }

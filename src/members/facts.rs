@@ -63,6 +63,8 @@ pub struct DriveFact {
     pub free: u64,
     /// Whether anything was ever stored there.
     pub used: bool,
+    /// How many entries its index has.
+    pub entries: u64,
 }
 
 impl Facts {

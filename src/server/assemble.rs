@@ -395,6 +395,7 @@ impl Chores {
             Arc::clone(ledger),
             Arc::clone(store),
             Arc::clone(upkeep.stats()),
+            ties.as_ref().map(Colleagues::of),
             upkeep.sound(),
         ));
         let mut ushers = reseat::attend(&Arc::new(Usher {
@@ -419,8 +420,7 @@ impl Chores {
         let (formed, ledger, store) = (Arc::clone(formed), Arc::clone(ledger), Arc::clone(store));
         let (tell, inventory) = watch::channel(Inventory::default());
         let (counted, counts) = (Arc::clone(&store), Arc::clone(&ledger));
-        if let Some(ties) = ties {
-            let colleagues = Colleagues::of(ties);
+        if let Some(colleagues) = ties.as_ref().map(Colleagues::of) {
             ushers.spawn(inventory::hear(
                 Arc::clone(&counts),
                 colleagues,

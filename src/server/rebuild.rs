@@ -1,16 +1,20 @@
 //! Drives that join: how far their rebuild is, and when they begin to vote (commit rule 10).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Drive, LocalDrive, Standing};
 use futures_util::future::join_all;
 use ledger::{Command, Ledger};
+use members::DriveFact;
 use store::{Seat, Store};
 use tokio::sync::watch;
-use tokio::time::{Instant, interval};
+use tokio::time::interval;
 use upkeep::UpkeepStats;
 
+use crate::cluster::drive_fact;
+use crate::colleagues::Colleagues;
 use crate::form::{Formed, seat_among};
 use crate::intent::{joining, seat_of};
 
@@ -24,9 +28,9 @@ pub(crate) async fn watch(
     ledger: Arc<Ledger>,
     store: Arc<Store>,
     stats: Arc<UpkeepStats>,
+    colleagues: Option<Colleagues>,
     mut sound: watch::Receiver<Vec<Seat>>,
 ) {
-    let began = Instant::now();
     let mut ticks = interval(LOOK_EVERY);
     loop {
         tokio::select! {
@@ -41,7 +45,7 @@ pub(crate) async fn watch(
                 join_all(formed.local().iter().map(|drive| drive.look())).await;
                 // What other nodes found does not show here.
                 let_vote(&formed, &ledger, &store).await;
-                say(&formed, &stats, began);
+                say(&formed, &store, &stats, colleagues.as_ref());
             }
         }
     }
@@ -138,11 +142,35 @@ pub(crate) async fn activate(ledger: &Ledger, drive: &LocalDrive) {
     }
 }
 
-/// About how many registers a recount sees, as the drives' indexes tell.
-pub(crate) fn expected(formed: &Formed) -> u64 {
-    let local = formed.local();
-    let entries = local.iter().map(|drive| drive.stats().entries);
-    entries.max().unwrap_or(0)
+/// How many registers this node's recount came by, and of about how many. It passes those of all slots,
+/// and heals those of its own.
+pub(crate) fn progress(
+    formed: &Formed,
+    store: &Store,
+    stats: &UpkeepStats,
+    colleagues: Option<&Colleagues>,
+) -> (u64, u64) {
+    let seen = stats.recounting();
+    // Its part is done, though it counts again and again as long as a drive joins.
+    if store.is_counted() {
+        let all = stats.recount_len().max(seen);
+        return (all, all);
+    }
+    let others = colleagues.into_iter().flat_map(Colleagues::others);
+    let theirs = others.flat_map(|member| member.facts.drives);
+    let own = formed.own().map(|seat| drive_fact(seat));
+    (seen, expected(own.chain(theirs)).max(seen))
+}
+
+/// About how many registers there are, as the fullest index of each set tells. Rather fewer: one may
+/// have several entries.
+fn expected(drives: impl Iterator<Item = DriveFact>) -> u64 {
+    let mut sets: BTreeMap<(u16, u16), u64> = BTreeMap::new();
+    for drive in drives {
+        let most = sets.entry((drive.pool, drive.set)).or_default();
+        *most = drive.entries.max(*most);
+    }
+    sets.into_values().fold(0, u64::saturating_add)
 }
 
 /// How long the rest of a recount takes, if it goes on as it did.
@@ -151,7 +179,7 @@ fn rest(elapsed: Duration, done: u64, expected: u64) -> Option<Duration> {
     Some(elapsed.checked_mul(left)? / u32::try_from(done).ok().filter(|done| *done > 0)?)
 }
 
-fn say(formed: &Formed, stats: &UpkeepStats, began: Instant) {
+fn say(formed: &Formed, store: &Store, stats: &UpkeepStats, colleagues: Option<&Colleagues>) {
     let drives: Vec<String> = joining(formed)
         .iter()
         .map(|drive| drive.identity().drive.to_string())
@@ -159,15 +187,17 @@ fn say(formed: &Formed, stats: &UpkeepStats, began: Instant) {
     if drives.is_empty() || stats.recounting() == 0 {
         return;
     }
-    let (seen, expected) = (stats.recounting(), expected(formed));
-    let rest = rest(began.elapsed(), seen, expected).map(|rest| rest.as_secs());
+    let (seen, expected) = progress(formed, store, stats, colleagues);
+    let rest = rest(stats.recounting_for(), seen, expected);
+    // When this node is through, it does not know how long the others take.
+    let rest = rest.filter(|_| seen < expected).map(|rest| rest.as_secs());
     tracing::info!(
         ?drives,
         seen,
         about = expected,
         seconds_left = rest,
         written = stats.repaired(),
-        "drives are being rebuilt"
+        "drives are being rebuilt: this node's part"
     );
 }
 
@@ -185,5 +215,16 @@ mod tests {
             "more than thought"
         );
         assert_eq!(rest(second, 0, 300), None);
+    }
+
+    #[test]
+    fn all_sets_are_expected_and_an_empty_drive_hides_nothing() {
+        let drive = |(set, entries)| DriveFact {
+            set,
+            entries,
+            ..DriveFact::default()
+        };
+        let drives = [(0, 0), (0, 70), (0, 69), (1, 30), (1, 0)];
+        assert_eq!(expected(drives.into_iter().map(drive)), 100);
     }
 }

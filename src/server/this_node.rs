@@ -117,7 +117,7 @@ impl ThisNode {
         Vitals {
             scrubs: upkeep.scrubs(),
             seen: upkeep.recounted() + upkeep.scrubbed(),
-            recount: (upkeep.recounting(), rebuild::expected(&self.formed)),
+            recount: self.progress(),
             drives,
             pings: self
                 .colleagues
@@ -131,6 +131,11 @@ impl ThisNode {
     /// When the first of its certificates expires, in seconds since 1970.
     pub(crate) fn certificate_expiry_s(&self) -> Option<u64> {
         Some(self.certificates.as_ref()?.expiry().as_secs())
+    }
+
+    fn progress(&self) -> (u64, u64) {
+        let colleagues = self.colleagues.as_ref();
+        rebuild::progress(&self.formed, &self.store, &self.upkeep, colleagues)
     }
 
     /// Whether nobody asked for another parity.
@@ -199,6 +204,7 @@ impl Node for ThisNode {
         });
         let own = seats.filter(|(seat, _)| seat.node() == self.formed.me);
         let (counters, upkeep) = (self.store.counters(), &self.upkeep);
+        let (recounting, expected) = self.progress();
         let state = self.ledger.view();
         Facts {
             server: self
@@ -221,8 +227,8 @@ impl Node for ThisNode {
                 bad: counters.bad_shards(),
                 scrubs: upkeep.scrubs(),
                 whole: self.is_whole(),
-                recounting: upkeep.recounting(),
-                expected: rebuild::expected(&self.formed),
+                recounting,
+                expected,
             },
             audit: self.sources.told.audit.facts(),
             failed_sign_ins: self.sources.told.failed_sign_ins.by_reason(),

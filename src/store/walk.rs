@@ -88,6 +88,7 @@ pub struct Walk {
     set: usize,
     stage: Option<Stage>,
     census: Census,
+    passed: u64,
     sound: Vec<Seat>,
     found: Arc<Findings>,
     /// Whether all went well so far.
@@ -132,6 +133,7 @@ impl Walk {
             set,
             stage: None,
             census: Census::default(),
+            passed: 0,
             sound: Vec::new(),
             found: Arc::clone(found),
             whole: set == 0 && begin.is_empty(),
@@ -143,6 +145,11 @@ impl Walk {
     /// What was found so far.
     pub fn census(&self) -> Census {
         self.census
+    }
+
+    /// How many registers it came by, whoever holds their slots.
+    pub fn passed(&self) -> u64 {
+        self.passed
     }
 
     /// The drives that hold everything a read quorum knows of: after a recount from the beginning,
@@ -180,6 +187,7 @@ impl Walk {
                 ended = true;
                 break;
             };
+            self.passed += 1;
             let home = self.home(&group.register);
             let slot = home.as_ref().map(|(_, slot)| *slot);
             if slot.is_some_and(|slot| !set.holder.holds(slot)) {

@@ -122,11 +122,14 @@ pub(crate) async fn run(
 async fn recount(store: &Store, paces: &Paces, stats: &UpkeepStats) -> (Census, Vec<Seat>) {
     let mut walk = store.walk(Depth::Rows, None);
     let mut before = Census::default();
+    let start = Instant::now();
+    stats.recount_reached(0, Duration::ZERO);
     loop {
         let began = Instant::now();
         let more = walk.step().await;
         let census = walk.census();
         stats.recount_step(&before, &census);
+        stats.recount_reached(walk.passed(), start.elapsed());
         before = census;
         if !more {
             stats.recount_ended(&census);

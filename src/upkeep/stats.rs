@@ -1,6 +1,7 @@
 //! What upkeep did, for metrics and for people.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use store::Census;
 
@@ -14,6 +15,8 @@ pub struct UpkeepStats {
     recounts: AtomicU64,
     recounted: AtomicU64,
     recounting: AtomicU64,
+    recounting_ms: AtomicU64,
+    recount_len: AtomicU64,
     scrubs: AtomicU64,
     scrubbed: AtomicU64,
     lost: AtomicU64,
@@ -52,9 +55,19 @@ impl UpkeepStats {
         self.recounted.load(Ordering::Relaxed)
     }
 
-    /// Registers that the recount at hand has seen, or the last one if none is under way.
+    /// Registers, of all slots, that the recount at hand came by, or the last one if none is under way.
     pub fn recounting(&self) -> u64 {
         self.recounting.load(Ordering::Relaxed)
+    }
+
+    /// How long it took for them.
+    pub fn recounting_for(&self) -> Duration {
+        Duration::from_millis(self.recounting_ms.load(Ordering::Relaxed))
+    }
+
+    /// Registers, of all slots, that the last recount came by which ended.
+    pub fn recount_len(&self) -> u64 {
+        self.recount_len.load(Ordering::Relaxed)
     }
 
     /// Scrubs that came to their end.
@@ -106,7 +119,12 @@ impl UpkeepStats {
         self.done(before, after);
         let seen = after.registers.saturating_sub(before.registers);
         self.recounted.fetch_add(seen, Ordering::Relaxed);
-        self.recounting.store(after.registers, Ordering::Relaxed);
+    }
+
+    pub(crate) fn recount_reached(&self, passed: u64, took: Duration) {
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        self.recounting.store(passed, Ordering::Relaxed);
+        self.recounting_ms.store(took_ms, Ordering::Relaxed);
     }
 
     pub(crate) fn scrub_step(&self, before: &Census, after: &Census) {
@@ -116,6 +134,7 @@ impl UpkeepStats {
     }
 
     pub(crate) fn recount_ended(&self, census: &Census) {
+        self.recount_len.store(self.recounting(), Ordering::Relaxed);
         self.recounts.fetch_add(1, Ordering::Relaxed);
         self.ended(census);
     }

@@ -378,4 +378,21 @@ mod tests {
         seconds(10).await;
         assert!(store.upload(bucket, &key, upload).await.is_err());
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_is_of_all_slots_and_of_the_recount_at_hand() {
+        let store = store(&twins(), 1);
+        let upkeep = Upkeep::start(Arc::clone(&store), pace());
+        for number in 0..20 {
+            put(&store, &format!("{number}"), 900).await;
+        }
+        seconds(60).await;
+        for slot in 1..Slot::COUNT {
+            store.elsewhere(Slot::new(slot), Epoch::new(0, 2));
+        }
+        store.grant(Slot::new(0), Epoch::new(0, 2));
+        seconds(10).await;
+        assert_eq!(upkeep.stats().recount_len(), 20);
+        assert!(upkeep.stats().recounting_for() < Duration::from_secs(10));
+    }
 }

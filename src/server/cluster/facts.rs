@@ -43,5 +43,6 @@ pub(crate) fn drive_fact(seat: &Seat) -> DriveFact {
         total: stats.disk_total,
         free: stats.disk_free,
         used: stats.entries > 0,
+        entries: stats.entries,
     }
 }
