@@ -25,6 +25,8 @@ pub struct Facts {
     pub address: String,
     /// Whether it is ready to hold slots.
     pub serves: bool,
+    /// Whether no client has wanted anything of it for a moment.
+    pub idle: bool,
     /// For how many seconds it runs.
     pub up_s: u64,
     /// The nodes that it hears, itself among them.

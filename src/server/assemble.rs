@@ -146,7 +146,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
     // Old uploads may be younger by what was set.
     let pace = tuned(&config, &begun.ledger.view().settings.now).pace;
     let (set_pace, paces) = watch::channel(pace);
-    let chores = Chores::start(&config, &paces.into(), &mut begun);
+    let chores = Chores::start(&config, &paces.into(), &metrics, &mut begun);
     let (drain, draining) = watch::channel(false);
     let sources = sources(&config, &begun, &listening, journal)?;
     let port = (listening, certificates.clone());
@@ -378,7 +378,7 @@ struct Chores {
 impl Chores {
     /// Begins to heal, to recount and to scrub, lets drives vote that are rebuilt, and takes back those
     /// that were away.
-    fn start(config: &Config, paces: &Paces, begun: &mut Begun) -> Self {
+    fn start(config: &Config, paces: &Paces, metrics: &Metrics, begun: &mut Begun) -> Self {
         let follower = begun.follower.take();
         let Begun {
             formed,
@@ -388,7 +388,7 @@ impl Chores {
             ties,
             ..
         } = begun;
-        let around = Around::new(ties.as_ref());
+        let around = Around::new(ties.as_ref(), &metrics.demand);
         let upkeep = Upkeep::start_in(Arc::clone(store), paces.clone(), around);
         tokio::spawn(rebuild::watch(
             Arc::clone(formed),

@@ -14,6 +14,7 @@ mod cluster;
 mod colleagues;
 mod commands;
 mod config;
+mod demand;
 mod ears;
 #[cfg(test)]
 mod flips;

@@ -8,8 +8,10 @@ mod render;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
+
+use crate::demand::Demand;
 
 pub(crate) use facts::{DriveFacts, Facts, HealFacts, Section};
 pub(crate) use render::render;
@@ -20,6 +22,7 @@ const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// Counts what this node does, from its start.
 #[derive(Debug)]
 pub(crate) struct Metrics {
+    pub(crate) demand: Arc<Demand>,
     started: Instant,
     started_at: SystemTime,
     calls: Mutex<BTreeMap<&'static str, Calls>>,
@@ -52,6 +55,7 @@ impl Metrics {
     /// Begins counting.
     pub(crate) fn new() -> Self {
         Self {
+            demand: Arc::default(),
             started: Instant::now(),
             started_at: SystemTime::now(),
             calls: Mutex::default(),

@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::administration::known;
 use crate::config::Limits;
+use crate::demand::UnderWay;
 use crate::listen::{Caller, Service};
 use crate::metrics::Metrics;
 
@@ -105,10 +106,11 @@ impl Service for S3Service {
         }
         match self.turn().await {
             Some(turn) => {
+                let under_way = self.metrics.demand.begin();
                 let response = self.door.call(request, caller).await;
                 response.map(|body| Admitted {
                     body,
-                    _turn: Some(turn),
+                    _turn: Some((turn, under_way)),
                 })
             }
             None => Door::slow_down(&request).map(|body| Admitted { body, _turn: None }),
@@ -119,7 +121,7 @@ impl Service for S3Service {
 /// An answer's body, which keeps its turn until it is sent.
 pub(crate) struct Admitted {
     body: AnswerBody,
-    _turn: Option<OwnedSemaphorePermit>,
+    _turn: Option<(OwnedSemaphorePermit, UnderWay)>,
 }
 
 impl Body for Admitted {

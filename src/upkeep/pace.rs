@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// drives: when clients keep them busy, each step takes longer, and so does the pause after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Parts in a hundred of the time that heal and recount work, 1 to 100.
+    /// Parts in a hundred of the time that heal and recount work, 1 to 100. Without clients a
+    /// recount takes all of it.
     pub recount_duty: u32,
     /// Parts in a hundred of the time that the scrub works, 1 to 100.
     pub scrub_duty: u32,

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::pace::{Paces, pause};
 use crate::stats::UpkeepStats;
+use crate::surroundings::Surroundings;
 
 /// The first wait before what could not be healed is counted again.
 const RETRY_MIN: Duration = Duration::from_secs(2);
@@ -73,6 +74,7 @@ pub(crate) async fn run(
     store: Arc<Store>,
     paces: Paces,
     stats: Arc<UpkeepStats>,
+    around: Arc<dyn Surroundings>,
     sound: watch::Sender<Vec<Seat>>,
 ) {
     let mut need = Need::new(Instant::now(), store.away());
@@ -80,7 +82,7 @@ pub(crate) async fn run(
         let lost_hints = store.take_recount_due();
         if need.look(Instant::now(), store.away(), lost_hints) {
             stats.say_healed(false);
-            let (census, drives) = recount(&store, &paces, &stats).await;
+            let (census, drives) = recount(&store, &paces, &stats, &*around).await;
             sound.send_replace(drives);
             need.counted(
                 Instant::now(),
@@ -119,7 +121,12 @@ pub(crate) async fn run(
     }
 }
 
-async fn recount(store: &Store, paces: &Paces, stats: &UpkeepStats) -> (Census, Vec<Seat>) {
+async fn recount(
+    store: &Store,
+    paces: &Paces,
+    stats: &UpkeepStats,
+    around: &dyn Surroundings,
+) -> (Census, Vec<Seat>) {
     let mut walk = store.walk(Depth::Rows, None);
     let mut before = Census::default();
     let start = Instant::now();
@@ -135,13 +142,25 @@ async fn recount(store: &Store, paces: &Paces, stats: &UpkeepStats) -> (Census, 
             stats.recount_ended(&census);
             return (census, walk.sound().to_vec());
         }
+        make_way(began, paces, around).await;
+    }
+}
+
+/// Pauses after a step, if anybody gains by it.
+async fn make_way(began: Instant, paces: &Paces, around: &dyn Surroundings) {
+    if around.have_clients() {
         pause(began, paces.now().recount_duty).await;
+    } else {
+        tokio::task::yield_now().await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use types::Timestamp;
+
     use super::*;
+    use crate::pace::Pace;
 
     const WHOLE: Census = Census {
         registers: 9,
@@ -200,5 +219,27 @@ mod tests {
         assert!(need.says_healed(false));
         need.look(at, 1, false);
         assert!(!need.says_healed(false), "one went away");
+    }
+
+    struct Clients(bool);
+
+    impl Surroundings for Clients {
+        fn agree_on(&self, _: Timestamp) -> bool {
+            true
+        }
+
+        fn have_clients(&self) -> bool {
+            self.0
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn it_pauses_for_clients_alone() {
+        for (around, whole_s) in [(Clients(true), 2), (Clients(false), 1)] {
+            let began = Instant::now();
+            sleep(Duration::from_secs(1)).await;
+            make_way(began, &Paces::from(Pace::default()), &around).await;
+            assert_eq!(began.elapsed().as_secs(), whole_s);
+        }
     }
 }

@@ -6,6 +6,9 @@ use types::Timestamp;
 pub trait Surroundings: Send + Sync {
     /// Whether most nodes have about this time, which this node's clock tells.
     fn agree_on(&self, now: Timestamp) -> bool;
+
+    /// Whether any node serves a client, or did a moment ago: all of them use the same drives.
+    fn have_clients(&self) -> bool;
 }
 
 /// Those of a store of which nothing more is known.
@@ -13,6 +16,10 @@ pub(crate) struct Unknown;
 
 impl Surroundings for Unknown {
     fn agree_on(&self, _: Timestamp) -> bool {
+        true
+    }
+
+    fn have_clients(&self) -> bool {
         true
     }
 }

@@ -39,7 +39,13 @@ impl Upkeep {
             paces.clone(),
             Arc::clone(&stats),
         ));
-        let recounting = recount::run(Arc::clone(&store), paces.clone(), Arc::clone(&stats), tell);
+        let recounting = recount::run(
+            Arc::clone(&store),
+            paces.clone(),
+            Arc::clone(&stats),
+            Arc::clone(&around),
+            tell,
+        );
         tasks.spawn(recounting);
         tasks.spawn(expiry::run(Arc::clone(&store), paces.clone(), around));
         tasks.spawn(scrub::run(store, paces, Arc::clone(&stats)));
@@ -114,6 +120,10 @@ mod tests {
     impl Surroundings for Around {
         fn agree_on(&self, _: Timestamp) -> bool {
             self.agree.load(Ordering::Relaxed)
+        }
+
+        fn have_clients(&self) -> bool {
+            true
         }
     }
 

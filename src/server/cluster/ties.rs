@@ -15,6 +15,7 @@ use crate::cluster::Place;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::facts::{clock_ms, drive_fact};
 use crate::cluster::growth::{Marks, marks};
+use crate::demand::Demand;
 use crate::form::Formed;
 use crate::tls::Certificates;
 
@@ -35,6 +36,8 @@ pub(crate) struct Voice {
     pub(crate) members: Arc<Members>,
     /// What it shows to clients, if it speaks HTTPS.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    /// What clients want of it, once they can.
+    pub(crate) demand: OnceLock<Arc<Demand>>,
     serves: AtomicBool,
     began: Instant,
 }
@@ -54,6 +57,7 @@ impl Voice {
             ledger: Arc::clone(ledger),
             members: Arc::clone(members),
             certificates: OnceLock::new(),
+            demand: OnceLock::new(),
             serves: AtomicBool::new(false),
             began: Instant::now(),
         })
@@ -72,6 +76,7 @@ impl Voice {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             address: address.cloned().unwrap_or_default(),
             serves: self.serves.load(Ordering::Relaxed),
+            idle: self.demand.get().is_none_or(|demand| demand.is_idle()),
             up_s: self.began.elapsed().as_secs(),
             hears: living.map(|member| member.node.as_u64()).collect(),
             applied: *self.ledger.changes().borrow(),
