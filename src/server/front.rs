@@ -175,6 +175,7 @@ mod tests {
                 keys: kms::Health::default(),
                 leads: true,
                 unheard_s: 0,
+                gossip_refused: 0,
                 certificate_expiry_s: None,
                 heal,
                 audit: Vec::new(),

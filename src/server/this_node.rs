@@ -11,6 +11,7 @@ use drive::{Drive, Status};
 use http::HeaderMap;
 use kms::Keyring;
 use ledger::Ledger;
+use members::Members;
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
@@ -206,6 +207,7 @@ impl Node for ThisNode {
         let (counters, upkeep) = (self.store.counters(), &self.upkeep);
         let (recounting, expected) = self.progress();
         let state = self.ledger.view();
+        let members = self.colleagues.as_ref().map(Colleagues::members);
         Facts {
             server: self
                 .listening
@@ -219,6 +221,7 @@ impl Node for ThisNode {
             moving: state.pools.moves.len() + usize::from(state.pools.uneven),
             leads: self.ledger.leads(),
             unheard_s: self.ledger.age().as_secs(),
+            gossip_refused: members.map_or(0, Members::refused),
             certificate_expiry_s: self.certificate_expiry_s(),
             heal: HealFacts {
                 scanned: upkeep.recounted() + upkeep.scrubbed() + upkeep.hints(),

@@ -50,6 +50,8 @@ pub(crate) struct Facts {
     pub(crate) leads: bool,
     /// For how many seconds this node may have missed changes of users, policies and buckets.
     pub(crate) unheard_s: u64,
+    /// How many messages of gossip it refused.
+    pub(crate) gossip_refused: u64,
     /// When the first of its certificates expires, in seconds since 1970.
     pub(crate) certificate_expiry_s: Option<u64>,
     /// What repair has done since the start.

@@ -27,6 +27,7 @@ pub(crate) fn render(section: Section, metrics: &Metrics, facts: &Facts) -> Stri
             software(&mut page);
             node_process(&mut page, metrics);
             certificate(&mut page, facts);
+            gossip(&mut page, facts);
             drives(&mut page, facts);
             requests(&mut page, metrics);
             audit(&mut page, &facts.audit);
@@ -53,6 +54,12 @@ fn certificate(page: &mut Page, facts: &Facts) {
         let help = "When the first of this node's certificates expires.";
         page.single(name, Kind::Gauge, help, expiry_s);
     }
+}
+
+fn gossip(page: &mut Page, facts: &Facts) {
+    let name = "sarsen_gossip_refused_total";
+    let help = "Messages of gossip that were malformed, too long, or of a stranger.";
+    page.single(name, Kind::Counter, help, facts.gossip_refused);
 }
 
 fn requests(page: &mut Page, metrics: &Metrics) {

@@ -41,6 +41,7 @@ fn facts() -> Facts {
         moving: 0,
         leads: true,
         unheard_s: 7,
+        gossip_refused: 4,
         audit: Vec::new(),
         failed_sign_ins: Vec::new(),
         heal: HealFacts {
@@ -146,6 +147,13 @@ fn what_drives_did_is_told_of_each() {
         };
         assert_eq!(["/d1", "/d2"].map(of), expected, "{name}");
     }
+}
+
+#[test]
+fn gossip_that_was_refused_is_counted() {
+    let page = render(Section::Node, &Metrics::new(), &facts());
+    let sample = "sarsen_gossip_refused_total{server=\"127.0.0.1:9000\"}";
+    assert_eq!(value(&page, sample), 4.0);
 }
 
 #[test]
