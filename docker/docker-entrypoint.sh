@@ -4,7 +4,7 @@
 set -eu
 
 case ${1:-server} in
-    server | ledger | -*) set -- sarsen "$@" ;;
+    server | ledger | pool | certs | -*) set -- sarsen "$@" ;;
 esac
 
 # Whoever runs it as another user has another home, but often mounts the certificates as before.
