@@ -66,8 +66,8 @@ def a_node_that_is_missing_at_the_first_start_is_not_waited_for(plan):
         whole_without(lab, there[0], stored, f"{missing} came late")
 
 
-def stays_outside(plan, pattern, everywhere=None, **wrong):
-    """One node is told something else than the others; once it is told the same, it is one of them."""
+def stays_outside(plan, pattern, heard, everywhere=None, **wrong):
+    """One node is told something else than the others, says `pattern`, and they say `heard`; once it is told the same, it is one of them."""
     with plan.lab() as lab:
         for node in lab.nodes:
             node.root = {**node.root, **(everywhere or {})}
@@ -77,6 +77,8 @@ def stays_outside(plan, pattern, everywhere=None, **wrong):
         odd.spawn()
         lab.start(*lab.others(odd))
         says(odd, pattern)
+        # It leaves as soon as most have answered.
+        soon(f"another node says {heard}", lambda: any(heard in node.log.read_text() for node in lab.others(odd)), SAYS_SECONDS)
         equal(odd.is_alive() and odd.is_ready(), False, f"{odd} is ready")
         odd.kill()
         serves(lab, stored, f"{odd} was told something else")
@@ -88,20 +90,21 @@ def stays_outside(plan, pattern, everywhere=None, **wrong):
 @check
 @needs(3)
 def a_node_with_another_root_credential_stays_outside(plan):
-    stays_outside(plan, "credential", root=lambda root: {**root, "SARSEN_ROOT_PASSWORD": "another-secret"})
+    stays_outside(plan, "credential", "another root credential", root=lambda root: {**root, "SARSEN_ROOT_PASSWORD": "another-secret"})
 
 
 @check
 @needs(3)
 def the_root_credential_is_not_enough_where_nodes_are_given_a_secret(plan):
     secret = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    stays_outside(plan, "cluster secret", everywhere=secret, root=lambda root: dict(root.items() - secret.items()))
+    stays_outside(plan, "cluster secret", "another root credential", everywhere=secret,
+                  root=lambda root: dict(root.items() - secret.items()))
 
 
 @check
 @needs(3)
 def a_node_with_other_arguments_stays_outside(plan):
-    stays_outside(plan, "was started with", arguments=lambda urls: [*urls[:-1], f"{urls[-1]}-other"])
+    stays_outside(plan, "was started with", "node 2 was started with", arguments=lambda urls: [*urls[:-1], f"{urls[-1]}-other"])
 
 
 @check
@@ -148,6 +151,47 @@ def a_clock_that_is_days_ahead_ends_no_upload(plan):
         # A node looks for old uploads as it starts, and nothing tells that it did not.
         time.sleep(3)
         equal(len(other.s3.list_parts(**place)["Parts"]), 1, "the parts")
+
+
+@check
+@needs(3)
+def a_node_of_another_cluster_is_told_on_both_sides(plan):
+    with plan.lab() as lab:
+        lab.start()
+        lab.kill()
+        odd, other = lab.nodes[1], lab.nodes[0]
+        for node in lab.others(odd):
+            node.wipe()
+        lab.start(*lab.others(odd))
+        odd.spawn()
+        for one, two in [(odd, other), (other, odd)]:
+            says(one, f"{two.address} has a certificate of another cluster")
+            says(one, "takes this node's for a certificate of another cluster")
+        time.sleep(3)
+        equal(other.log.read_text().count("has a certificate of another cluster"), 1, "how often it is said")
+        equal(odd.is_ready(), False, f"{odd} is ready")
+        odd.kill()
+        serves(lab, [], f"{odd} was of another cluster")
+
+
+@check
+@needs(3)
+def a_restart_with_another_secret_is_told_on_both_sides(plan):
+    with plan.lab() as lab:
+        for node in lab.nodes:
+            node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
+        lab.start()
+        odd, other = lab.nodes[1], lab.nodes[0]
+        stored = [fill(odd, 10)]
+        odd.stop()
+        odd.root["SARSEN_CLUSTER_SECRET"] = "a5" * 32
+        odd.spawn()
+        for node in (odd, other):
+            says(node, "certificate of another cluster.*cluster secret")
+        odd.kill()
+        odd.root = other.root
+        odd.start()
+        serves(lab, stored, f"{odd} has the secret again")
 
 
 def files(drive):

@@ -21,6 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::mismatch::Mismatches;
 use crate::protocol;
 use crate::wire::node_client::NodeClient;
 
@@ -155,6 +156,7 @@ pub(crate) fn unsent(status: &Status) -> Option<&Unsent> {
 
 async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
     let mut pause = PAUSE_MIN;
+    let mismatches = Mismatches::default();
     loop {
         let why = match timeout(CONNECT_WITHIN, connect(&target, load)).await {
             Ok(Ok((sender, connection))) => {
@@ -166,7 +168,13 @@ async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
                 state.send_replace(State::Connecting);
                 continue;
             }
-            Ok(Err(error)) => error.to_string(),
+            Ok(Err(error)) => {
+                // One of the lines to a node speaks for all.
+                if let (Load::Calls, Some(error)) = (load, error.downcast_ref::<std::io::Error>()) {
+                    mismatches.note(&target.address, error);
+                }
+                error.to_string()
+            }
             Err(_) => "no connection in time".to_owned(),
         };
         tracing::debug!(address = target.address, ?load, why, "not connected");

@@ -17,10 +17,12 @@ mod seating;
 mod ties;
 
 use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use peer::{Authority, Credentials, Host, JOIN_ALPN, NODE_ALPN, Peers};
+use peer::{Authority, Credentials, Host, JOIN_ALPN, Mismatches, NODE_ALPN, Peers};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
@@ -78,6 +80,7 @@ pub(crate) struct Gate {
     root: OnceLock<Arc<RootKey>>,
     /// What serves other nodes, and how they know this one.
     host: OnceLock<(Arc<Host>, Credentials)>,
+    mismatches: Mismatches,
 }
 
 impl Gate {
@@ -90,6 +93,7 @@ impl Gate {
             founder: OnceLock::new(),
             root: OnceLock::new(),
             host: OnceLock::new(),
+            mismatches: Mismatches::default(),
         }))
     }
 
@@ -126,6 +130,10 @@ impl Entrance for Gate {
             JOIN_ALPN => self.founder.get().map(|_| Arc::clone(&self.joining)),
             _ => None,
         }
+    }
+
+    fn failed(&self, from: IpAddr, error: &io::Error) {
+        self.mismatches.note(&from.to_string(), error);
     }
 
     fn serve(&self, stream: TlsStream<TcpStream>) -> Serving {

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,9 @@ pub(crate) trait Entrance: Send + Sync + 'static {
 
     /// Serves a connection whose handshake was done by [`Entrance::tls`].
     fn serve(&self, stream: TlsStream<TcpStream>) -> Serving;
+
+    /// Hears that such a handshake failed.
+    fn failed(&self, _from: IpAddr, _error: &io::Error) {}
 
     /// The answer to a GET in plain HTTP on a port of TLS, if there is to be one.
     fn page(&self, _path: &str) -> Option<String> {
@@ -93,7 +97,9 @@ pub(super) async fn meet(
     });
     match entered {
         Some((entrance, own)) => {
-            let stream = hello.into_stream(own).await?;
+            let from = hello.io.peer_addr()?.ip().to_canonical();
+            let stream = hello.into_stream(own).await;
+            let stream = stream.inspect_err(|error| entrance.failed(from, error))?;
             let known = stream.get_ref().1.peer_certificates().is_some();
             let serving = entrance.serve(stream);
             Ok(match known {

@@ -1,0 +1,47 @@
+//! Handshakes between nodes that fail because somebody was set up wrongly: no waiting mends those.
+
+use std::io;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustls::Error::{AlertReceived, InvalidCertificate};
+use rustls::{AlertDescription, CertificateError};
+use tokio::time::Instant;
+
+/// Nodes try again every second; the log says it this often.
+const TELL_EVERY: Duration = Duration::from_secs(60);
+
+/// Tells the log of certificates that do not go together, now and then.
+#[derive(Default)]
+pub struct Mismatches {
+    told: Mutex<Option<Instant>>,
+}
+
+impl Mismatches {
+    /// A handshake with the node at `address` failed, whichever side began it.
+    pub fn note(&self, address: &str, error: &io::Error) {
+        let Some(why) = mismatch(error) else { return };
+        let mut told = self.told.lock();
+        if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+            *told = Some(Instant::now());
+            tracing::warn!("the node at {address} {why}");
+        }
+    }
+}
+
+/// What is wrong, in words that go behind the name of the other side. The authorities of all clusters have one name,
+/// so their signatures tell them apart. An unknown issuer means nothing: a node that starts shows what clients see.
+fn mismatch(error: &io::Error) -> Option<&'static str> {
+    match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+        InvalidCertificate(CertificateError::BadSignature) => Some(
+            "has a certificate of another cluster: its drives or its cluster secret do not go with this node's",
+        ),
+        AlertReceived(AlertDescription::DecryptError) => Some(
+            "takes this node's for a certificate of another cluster: its drives or its cluster secret do not go with this node's",
+        ),
+        InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => Some(
+            "is another node of this cluster than the arguments say: all must name the nodes alike",
+        ),
+        _ => None,
+    }
+}
