@@ -194,6 +194,20 @@ def a_restart_with_another_secret_is_told_on_both_sides(plan):
         serves(lab, stored, f"{odd} has the secret again")
 
 
+@check
+@needs(3)
+def a_restart_with_other_arguments_is_told_on_both_sides(plan):
+    with plan.lab() as lab:
+        lab.start()
+        odd, other, last = lab.nodes[1], lab.nodes[0], lab.nodes[-1]
+        odd.stop()
+        odd.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in odd.arguments]
+        odd.start()
+        for one, two in [(odd, other), (other, odd)]:
+            says(one, f"{two} was started with other addresses or paths for pool 0")
+        serves(lab, [], f"{odd} has another name for {last}")
+
+
 def files(drive):
     return {path.relative_to(drive): path.read_bytes() for path in drive.rglob("*") if path.is_file()}
 

@@ -85,6 +85,7 @@ pub(crate) async fn run(voice: Arc<Voice>, founder: Arc<Founder>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut told: BTreeMap<u16, Wait> = BTreeMap::new();
     let mut noted = String::new();
+    let mut differing = BTreeSet::new();
     loop {
         ticks.tick().await;
         let state = voice.ledger.view();
@@ -97,6 +98,7 @@ pub(crate) async fn run(voice: Arc<Voice>, founder: Arc<Founder>) {
         if voice.ledger.leads() {
             give_numbers(&voice, &state, &members).await;
         }
+        differing = compare(&voice, &state, &members, &differing);
         let new = not_begun(&voice.formed, &state);
         told.retain(|pool, _| new.contains(pool));
         for pool in new {
@@ -112,6 +114,30 @@ pub(crate) async fn run(voice: Arc<Voice>, founder: Arc<Founder>) {
             }
         }
     }
+}
+
+/// Finds the nodes that name a pool which has begun otherwise than this one, and tells of those that are not `known`.
+/// Nobody is refused for it: so it is while nodes are told of another address, one by one.
+fn compare(
+    voice: &Voice,
+    state: &State,
+    living: &[Member],
+    known: &BTreeSet<(NodeId, u16)>,
+) -> BTreeSet<(NodeId, u16)> {
+    let mut differing = BTreeSet::new();
+    for member in living {
+        for (pool, mark) in &member.facts.pools {
+            if state.has_pool(*pool) && voice.pools.get(pool).is_some_and(|own| own != mark) {
+                differing.insert((member.node, *pool));
+            }
+        }
+    }
+    for (node, pool) in differing.difference(known) {
+        tracing::warn!(
+            "node {node} was started with other addresses or paths for pool {pool} than this node"
+        );
+    }
+    differing
 }
 
 /// Has all drives of this node note the numbers. One that hangs is not waited for, and one that fails is not needed.
