@@ -1,4 +1,5 @@
-//! How nodes come to the ledger. Those that have no records found it together if a majority has none.
+//! How nodes come to the ledger. Those that have no records found it together if a majority has none,
+//! and no node that answers has any.
 //! A node that comes later, or lost its records, is fed by the leader, and votes only when it holds
 //! what was committed by then: before, it might vote against what it had promised.
 
@@ -136,16 +137,18 @@ impl Ledger {
     }
 
     async fn meet(&self, founders: &BTreeSet<u64>) -> Met {
-        let others = founders.iter().filter(|node| **node != self.node);
-        let met = join_all(others.map(|node| async {
+        // Founders alone count, but any node may hold a ledger that they have lost.
+        let others = self.nodes.keys().filter(|node| **node != self.node);
+        let met = join_all(others.map(|node| async move {
             let link = self.link(*node);
-            timeout(MEET_WAIT, link.ask(&Request::Meet, MEET_WAIT)).await
+            let reply = timeout(MEET_WAIT, link.ask(&Request::Meet, MEET_WAIT)).await;
+            (founders.contains(node), reply)
         }));
         let mut fresh = 1;
-        for reply in met.await {
+        for (founds, reply) in met.await {
             match reply {
                 Ok(Ok(Reply::Meet { founded: true, .. })) => return Met::Ledger,
-                Ok(Ok(Reply::Meet { founded: false, .. })) => fresh += 1,
+                Ok(Ok(Reply::Meet { founded: false, .. })) if founds => fresh += 1,
                 _ => {}
             }
         }

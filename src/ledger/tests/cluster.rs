@@ -267,3 +267,17 @@ async fn the_eighth_node_learns() {
         assert!(cluster.ledger(node).view().buckets.contains_key("bucket"));
     }
 }
+
+#[tokio::test]
+async fn founders_that_lost_all_found_nothing_while_a_learner_has_the_ledger() {
+    let cluster = Cluster::form(8).await;
+    cluster.ledger(8).propose(create("before")).await.unwrap();
+    cluster.ledger(8).barrier().await.unwrap();
+    for node in 1..=7 {
+        cluster.crash(node).await;
+        cluster.wipe(node);
+    }
+    join_all((1..=7).map(|node| cluster.start(node))).await;
+    let ready = cluster.ledger(1).ready(Duration::from_secs(4)).await;
+    assert!(ready.is_err(), "a second ledger was founded");
+}
