@@ -208,6 +208,30 @@ def a_restart_with_other_arguments_is_told_on_both_sides(plan):
         serves(lab, [], f"{odd} has another name for {last}")
 
 
+@check
+@needs(3)
+def blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
+    with plan.lab() as lab:
+        for node in lab.nodes:
+            node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
+        lab.start()
+        lab.kill()
+        for node in lab.nodes:
+            del node.root["SARSEN_CLUSTER_SECRET"]
+        old, *blank = lab.nodes
+        old.spawn()
+        says(old, "lost the cluster secret")
+        for node in blank:
+            node.wipe()
+            node.spawn()
+        for node in blank:
+            says(node, f"{old} has drives of deployment .* no other is founded")
+        equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+        old.kill()
+        for node in blank:
+            node.wait()
+
+
 def files(drive):
     return {path.relative_to(drive): path.read_bytes() for path in drive.rglob("*") if path.is_file()}
 

@@ -221,8 +221,7 @@ async fn founder(
         None => key,
     };
     let pledges = Pledges::open(looked.blanks(), &key).map_err(FoundError::Pledge)?;
-    let belongs = looked.deployment().is_some();
-    Ok(Founder::new(place, key, pledges, belongs))
+    Ok(Founder::new(place, key, pledges, looked.deployment()))
 }
 
 /// Finds out to which deployment this node belongs, and its secret; forms its drives. One that is new, or lost all, hears

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use peer::{JOIN_ALPN, JoinError, JoinKey};
 use quorum::founding::{Acceptor, Answer as Vote, Proposer, Request, Step};
 use tokio::time::sleep;
-use types::NodeId;
+use types::{DeploymentId, NodeId};
 
 use crate::cluster::facts::clock_ms;
 use crate::cluster::letters::{Answer, Founding, Greeting, Letter, Question};
@@ -46,7 +46,7 @@ enum Standing {
     /// Nothing: it votes on what it will be.
     Votes(Acceptor<Founding>),
     /// Its drives belong to one, and their secret is not known yet.
-    Belongs,
+    Belongs(DeploymentId),
     /// Everything.
     Founded(Founding),
 }
@@ -72,12 +72,17 @@ struct Heard<T> {
 }
 
 impl Founder {
-    /// A node that goes on with what it promised. `belongs` says whether it has drives of a deployment.
-    pub(crate) fn new(place: &Place, key: JoinKey, pledges: Pledges, belongs: bool) -> Self {
-        let standing = match pledges.founded() {
-            Some(founding) => Standing::Founded(founding),
-            None if belongs => Standing::Belongs,
-            None => Standing::Votes(pledges.acceptor()),
+    /// A node that goes on with what it promised. `belongs` is the deployment of its drives, if they have one.
+    pub(crate) fn new(
+        place: &Place,
+        key: JoinKey,
+        pledges: Pledges,
+        belongs: Option<DeploymentId>,
+    ) -> Self {
+        let standing = match (pledges.founded(), belongs) {
+            (Some(founding), _) => Standing::Founded(founding),
+            (None, Some(deployment)) => Standing::Belongs(deployment),
+            (None, None) => Standing::Votes(pledges.acceptor()),
         };
         Self {
             me: place.me,
@@ -98,7 +103,7 @@ impl Founder {
     pub(crate) fn founded(&self) -> Option<Founding> {
         match &self.state.lock().0 {
             Standing::Founded(founding) => Some(founding.clone()),
-            Standing::Votes(_) | Standing::Belongs => None,
+            Standing::Votes(_) | Standing::Belongs(_) => None,
         }
     }
 
@@ -147,8 +152,10 @@ impl Founder {
             tracing::error!("node {node} {why}: it cannot join");
             return Answer::Differs(own);
         }
-        if let Some(founding) = self.founded() {
-            return Answer::Founded(founding);
+        match &self.state.lock().0 {
+            Standing::Founded(founding) => return Answer::Founded(founding.clone()),
+            Standing::Belongs(deployment) => return Answer::Belongs(deployment.to_bytes()),
+            Standing::Votes(_) => {}
         }
         let vote = letter.question.request().map(|request| self.vote(&request));
         match vote {
@@ -187,11 +194,19 @@ impl Founder {
         let mut proposer = Proposer::new(self.me, founders.clone(), wish);
         let mut patience = Patience::new();
         loop {
-            let asked = self.ask_all(&Question::Founded, |_, _| None::<Founding>);
-            let heard = asked.await?;
+            let mut belonging = BTreeMap::new();
+            let hear = |node: NodeId, answer: Answer| {
+                if let Answer::Belongs(deployment) = answer {
+                    belonging.insert(node, DeploymentId::from_bytes(deployment));
+                }
+                None::<Founding>
+            };
+            let heard = self.ask_all(&Question::Founded, hear).await?;
             let decided = match heard.decided.or(self.founded()) {
                 Some(founding) => Some(founding),
-                None if founders.contains(&self.me) => self.attempt(&mut proposer).await?,
+                None if founders.contains(&self.me) => {
+                    self.attempt(&mut proposer, &belonging).await?
+                }
                 None => None,
             };
             if let Some(founding) = decided {
@@ -201,6 +216,11 @@ impl Founder {
                 return Ok(founding);
             }
             if patience.is_over() {
+                for (node, deployment) in &belonging {
+                    tracing::error!(
+                        "node {node} has drives of deployment {deployment} without its secret: no other is founded while it runs"
+                    );
+                }
                 let answer = |node: &NodeId| *node == self.me || heard.answered.contains(node);
                 let silent =
                     addresses(&self.nodes, |node| founders.contains(node) && !answer(node));
@@ -212,10 +232,12 @@ impl Founder {
         }
     }
 
-    /// One attempt to have something chosen.
+    /// One attempt to have something chosen. Where nodes have drives of a deployment, that may only be theirs: its
+    /// founding may have been cut short.
     async fn attempt(
         &self,
         proposer: &mut Proposer<Founding>,
+        belonging: &BTreeMap<NodeId, DeploymentId>,
     ) -> Result<Option<Founding>, FoundError> {
         let mut request = {
             let mut state = self.state.lock();
@@ -227,6 +249,11 @@ impl Founder {
             request
         };
         loop {
+            if let Request::Accept(_, founding) = &request
+                && belonging.values().any(|it| *it != founding.deployment())
+            {
+                return Ok(None);
+            }
             let own = self.vote(&request)?;
             let mut step = own.map_or(Step::Wait, |vote| proposer.hear(self.me, vote));
             if step == Step::Wait {

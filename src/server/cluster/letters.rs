@@ -99,6 +99,8 @@ pub(crate) enum Answer {
     Founded(Founding),
     /// Nobody knows yet, or this node does not say.
     Unknown,
+    /// This node has drives of that deployment, and does not know its secret.
+    Belongs([u8; 16]),
     /// The greetings do not go together.
     Differs(Greeting),
     Promised(Attempt, Option<(Attempt, Founding)>),
@@ -178,7 +180,7 @@ impl Answer {
             Self::Refused(attempt, promised) => {
                 founding::Answer::Refused(attempt.into(), promised.map(founding::Attempt::from))
             }
-            Self::Founded(_) | Self::Unknown | Self::Differs(_) => return None,
+            Self::Founded(_) | Self::Unknown | Self::Belongs(_) | Self::Differs(_) => return None,
         })
     }
 }
