@@ -1,12 +1,16 @@
-"""The links of a lab are cut as they should be: a partition that lets something pass would prove nothing."""
+"""The links of a lab are cut as they should be: a partition that lets something pass would prove nothing. Nodes find a
+way around one that is."""
 
 import subprocess
 import sys
+import time
 
 from harness import check, equal
 from lab import PORTS, Lab
 from plan import needs
 
+# Longer than it takes nodes to give up their connections.
+NOTICE_SECONDS = 10
 HEAR = "import socket as s; e = s.socket(s.AF_INET, s.SOCK_DGRAM); e.bind(('', {port})); e.settimeout(0.5); print('ready', flush=True); e.recv(9)"
 
 
@@ -34,3 +38,25 @@ def links_are_cut_each_way_and_healed():
         ]:
             fault()
             equal([hears(speaker, listener) for speaker, listener in pairs], want, what)
+
+
+def writes_around_a_cut(size):
+    """The leader hears both ends of the link, so each keeps its slots."""
+    with Lab(4, 4, network=True) as lab:
+        lab.start()
+        bucket = lab.nodes[0].bucket()
+        one, two, _ = lab.others(lab.leader())
+        lab.network.cut(one, two)
+        time.sleep(NOTICE_SECONDS)
+        for writer, reader in [(one, two), (two, one)]:
+            for number in range(20):
+                key, data = f"{writer.number}/{number}", bytes([number]) * size
+                writer.s3.put_object(Bucket=bucket, Key=key, Body=data)
+                equal(reader.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"{key} through {reader}")
+                writer.s3.delete_object(Bucket=bucket, Key=key)
+
+
+@check
+@needs(4)
+def small_writes_go_around_a_lasting_cut():
+    writes_around_a_cut(4096)

@@ -99,7 +99,7 @@ impl Peers {
         let mut connected = false;
         let call = async {
             // There are many of these, and none is urgent as the ledger's heartbeats are.
-            if service == Service::Store {
+            if matches!(service, Service::Store | Service::Relay) {
                 connected = true;
                 return match node.ask(Question::Call(request)).await?.pop() {
                     Some(Answer::Call(answer)) => Ok(answer),
@@ -121,6 +121,12 @@ impl Peers {
                 })
             }
         }
+    }
+
+    /// Whether there is a connection to another node, and it answered when it was asked last.
+    pub fn reaches(&self, node: NodeId) -> bool {
+        let node = self.nodes.get(&node);
+        node.is_some_and(|node| node.calls.is_up() && node.ping.lock().is_some())
     }
 
     /// How long each took to answer last, by its address; `None` if it did not.

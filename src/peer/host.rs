@@ -42,11 +42,19 @@ pub enum Service {
     Members = 3,
     /// Of the node itself.
     Node = 4,
+    /// For the object store of a third node, which the caller does not reach.
+    Relay = 5,
 }
 
 impl Service {
     pub(crate) fn from_number(number: u32) -> Option<Self> {
-        let all = [Self::Ledger, Self::Store, Self::Members, Self::Node];
+        let all = [
+            Self::Ledger,
+            Self::Store,
+            Self::Members,
+            Self::Node,
+            Self::Relay,
+        ];
         all.into_iter().find(|service| service.number() == number)
     }
 

@@ -13,6 +13,7 @@ mod letters;
 mod links;
 mod place;
 mod pledges;
+mod relay;
 mod seating;
 mod ties;
 

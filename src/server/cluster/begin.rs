@@ -21,6 +21,7 @@ use crate::cluster::holders::Router;
 use crate::cluster::letters::Founding;
 use crate::cluster::links::{GossipAnswers, GossipPost, LedgerAnswers, LedgerWire, StoreAnswers};
 use crate::cluster::pledges::Pledges;
+use crate::cluster::relay::Relay;
 use crate::cluster::ties::{Ties, Voice};
 use crate::cluster::{Gate, Place, addresses, growth, lessor, seating};
 use crate::config::{Config, Credential};
@@ -183,11 +184,13 @@ fn serve(
     let me = voice.formed.me;
     let (tell, told) = watch::channel(0);
     let ledger = &voice.ledger;
+    let relay = Relay::new(peers, Arc::clone(&voice.members));
+    host.offer(Service::Relay, Arc::<Relay>::clone(&relay));
     let router = Router {
         me,
         ledger: Arc::clone(ledger),
         members: Arc::clone(&voice.members),
-        peers,
+        relay,
         told,
     };
     let store = Arc::new(open_store(&voice.formed, ledger, Arc::new(router)));

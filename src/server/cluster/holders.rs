@@ -1,26 +1,24 @@
 //! The way to the holder of a slot, as the ledger names it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ledger::Ledger;
 use members::Members;
-use peer::{CallError, Peers, Service};
+use peer::CallError;
 use store::{Holders, Sending, Sent};
 use tokio::sync::watch;
 use types::{NodeId, Slot};
 
-/// How long an errand may take: a commit waits for its turn and for its drives, and says so within that.
-const ERRAND_WITHIN: Duration = Duration::from_secs(45);
+use crate::cluster::relay::Relay;
 
 /// Finds holders and sends them errands.
 pub(crate) struct Router {
     pub(crate) me: NodeId,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) members: Arc<Members>,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) relay: Arc<Relay>,
     /// Up to which entry of the ledger the store knows.
     pub(crate) told: watch::Receiver<u64>,
 }
@@ -40,11 +38,8 @@ impl Holders for Router {
             let why = "the slot is being handed over".to_owned();
             return Box::pin(async { Err(Sent::NotOrdered(why)) });
         };
-        let peers = Arc::clone(&self.peers);
-        Box::pin(async move {
-            let call = peers.call(holder, Service::Store, errand, ERRAND_WITHIN);
-            sent(call.await)
-        })
+        let relay = Arc::clone(&self.relay);
+        Box::pin(async move { sent(relay.send(holder, errand).await) })
     }
 
     fn send_all(&self, errand: Bytes) -> Sending<Vec<Result<Bytes, Sent>>> {
@@ -52,11 +47,8 @@ impl Holders for Router {
         let others = living.filter(|member| member.node != self.me);
         let calls: Vec<_> = others
             .map(|member| {
-                let (peers, errand) = (Arc::clone(&self.peers), errand.clone());
-                async move {
-                    let call = peers.call(member.node, Service::Store, errand, ERRAND_WITHIN);
-                    sent(call.await)
-                }
+                let (relay, errand) = (Arc::clone(&self.relay), errand.clone());
+                async move { sent(relay.send(member.node, errand).await) }
             })
             .collect();
         Box::pin(join_all(calls))
