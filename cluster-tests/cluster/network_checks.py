@@ -60,3 +60,9 @@ def writes_around_a_cut(size):
 @needs(4)
 def small_writes_go_around_a_lasting_cut():
     writes_around_a_cut(4096)
+
+
+@check
+@needs(4)
+def large_writes_go_around_a_lasting_cut():
+    writes_around_a_cut(1 << 20)

@@ -124,7 +124,19 @@ impl ErasureSet {
         }
         self.hear_until(head.class, || self.may_begin(head, ready).is_ok())
             .await;
+        if self.can_bring_files(head, ready) {
+            return Ok(());
+        }
         self.may_begin(head, ready)
+    }
+
+    /// Whether W drives took a shard file and W look healthy, with enough in common to make the files that are
+    /// lacking: so it is when the node that coded the bytes reaches other drives than this one.
+    fn can_bring_files(&self, head: &Head, ready: Places) -> bool {
+        let takers = self.takers(head.kind);
+        head.placed == Placed::File
+            && ready.len().min(takers.len()) >= head.write_quorum()
+            && takers.and(ready).len() >= head.geometry.data()
     }
 
     /// Rule 4: fails while fewer than W of these places look healthy.
