@@ -9,7 +9,7 @@ use auth::Mint;
 use drive::Drive;
 use futures_util::future::{BoxFuture, join_all};
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{BasicNode, Config, Raft, ServerState, SnapshotPolicy};
+use openraft::{BasicNode, Config, LogId, Raft, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -105,6 +105,8 @@ pub struct Ledger {
     pub(crate) left: BTreeSet<u64>,
     pub(crate) raft: Raft<TypeConfig>,
     pub(crate) log: LogStore,
+    /// The last entry of the log when that was opened.
+    found: Option<LogId<u64>>,
     pub(crate) machine: Machine,
     pub(crate) sealer: Sealer,
     mint: Mint,
@@ -144,6 +146,7 @@ impl Ledger {
         let (mut mirror, records) = Mirror::open(drives, added, sealer.clone(), others).await?;
         mirror.wait_for_drives(true);
         let (log, machine) = open(mirror, &records)?;
+        let found = log.last();
         let newcomer = !alone && is_newcomer(&records);
         if newcomer {
             machine.note_newcomer(true).await?;
@@ -175,6 +178,7 @@ impl Ledger {
             left: config.left,
             raft,
             log,
+            found,
             machine,
             sealer,
             keyring_root: config.secret.derive("sarsen 2026-12-24 keyring v1"),
@@ -388,7 +392,8 @@ impl Ledger {
     /// The last entry that is committed, if a majority says that this node leads.
     pub(crate) async fn committed_here(&self) -> Option<u64> {
         let (committed, _) = self.raft.get_read_log_id().await.ok()?;
-        committed.map(|committed| committed.index)
+        // A leader that starts again goes on in its term, and knows no more how much of its log it had committed.
+        committed.max(self.found).map(|committed| committed.index)
     }
 
     /// All intent, as of the last entry applied here. Cheap.
