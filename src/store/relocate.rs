@@ -8,13 +8,14 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use quorum::Places;
 use tokio::time::{Instant, sleep};
-use types::{ByteRange, DataId, Epoch, Etag, Head, Kind, Order, Placed, Slot, VersionId};
+use types::{ByteRange, Epoch, Etag, Head, Kind, Order, Placed, Slot, VersionId};
 
 use crate::commit::Parcel;
 use crate::error::Error;
 use crate::expect::Expect;
+use crate::gates::Pass;
 use crate::get::Found;
-use crate::holder::Lease;
+use crate::holder::{Lease, NOT_MINE};
 use crate::inline::Whose;
 use crate::moving::{Crossing, Side, has_uploads};
 use crate::place::{UploadSpot, home};
@@ -198,7 +199,29 @@ fn is_alive(group: &Group) -> bool {
 /// A version whose bytes are in the new home already, and the parts that it is made of.
 struct Arrival {
     parcel: Parcel,
-    parts: Option<UploadSpot>,
+    parts: Option<Parts>,
+}
+
+/// Parts that were copied, and that no version lists yet. Heal would take them for what an upload left behind: it is
+/// kept off by their turn, and another holder by the lease. What is not listed in the end is swept.
+struct Parts {
+    set: Arc<ErasureSet>,
+    at: UploadSpot,
+    pass: Pass,
+    lease: Lease,
+}
+
+impl Drop for Parts {
+    fn drop(&mut self) {
+        let (set, at) = (Arc::clone(&self.set), self.at.clone());
+        tokio::spawn(async move {
+            // In a turn of its own: a commit that lists them may still be on its way.
+            match set.holder.enter(&at.upload.register).await {
+                Ok(pass) => sweep(set, at, pass, Listed::Ask).await,
+                Err(_) => set.hints.give_up(),
+            }
+        });
+    }
 }
 
 /// By the order that the version's row has in the old home.
@@ -252,13 +275,16 @@ impl Crossing {
         let mut parcel = copy.parcel;
         let row = Arc::make_mut(&mut parcel.row);
         row.head.prev = predecessor(&row.head, &new.decided.history.versions);
-        let files: Arc<[DataId]> = Arc::clone(&row.files);
         let (pass, lease) = (new.pass.clone(), new.decided.lease);
-        self.new.commit(pass, lease, parcel).await?;
-        if let Some(at) = copy.parts {
-            let pass = self.new.holder.enter(&at.upload.register).await?;
-            sweep(Arc::clone(&self.new), at, pass, Listed::These(files)).await;
+        let Some(parts) = copy.parts else {
+            return self.new.commit(pass, lease, parcel).await.map(drop);
+        };
+        if parts.lease != lease {
+            return Err(NOT_MINE);
         }
+        self.new
+            .commit(pass.within(&parts.pass), lease, parcel)
+            .await?;
         Ok(())
     }
 
@@ -304,10 +330,17 @@ impl Crossing {
         whose: &Whose,
         head: &Head,
         properties: &mut Properties,
-    ) -> Result<UploadSpot, Error> {
+    ) -> Result<Parts, Error> {
         let id = properties.upload.ok_or(Error::Damaged)?;
         let at = UploadSpot::new(self.bucket, &self.key, self.location, id);
         let pass = self.new.holder.enter(&at.upload.register).await?;
+        let lease = self.new.holder.lease(self.location.slot)?;
+        let parts = Parts {
+            set: Arc::clone(&self.new),
+            at,
+            pass,
+            lease,
+        };
         for extent in &mut properties.extents {
             let of_part = |extent| Properties {
                 extents: vec![extent],
@@ -315,7 +348,7 @@ impl Crossing {
             };
             let found = Found::of(&self.old, whose, *head, of_part(extent.clone()));
             let bytes = found.stream(ByteRange::whole(extent.size)).boxed();
-            let (spot, class) = (at.part(extent.number), head.class);
+            let (spot, class) = (parts.at.part(extent.number), head.class);
             let (content, fresh) = self.new.code_anew(&spot, class, extent, bytes).await?;
             *extent = fresh;
             let change = Change {
@@ -326,13 +359,12 @@ impl Crossing {
                 now: head.modified,
                 properties: &of_part(extent.clone()),
             };
-            let lease = self.new.holder.lease(spot.slot)?;
             let order = self
                 .new
-                .order_by(&spot, pass.clone(), lease, &change, &content);
+                .order_by(&spot, parts.pass.clone(), lease, &change, &content);
             order.await?;
         }
-        Ok(at)
+        Ok(parts)
     }
 }
 
