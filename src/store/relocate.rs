@@ -158,7 +158,7 @@ impl Store {
         let (slot, (old, new)) = (location.slot, self.sets_of(&location).ok()?);
         let new = new.filter(|_| old.number == set.number && set.holder.holds(slot))?;
         if register.space() != drive::Space::Objects {
-            return Some(Err(slot));
+            return (!group.is_gone()).then_some(Err(slot));
         }
         Some(Ok(Crossing {
             old: Arc::clone(old),

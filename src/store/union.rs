@@ -58,6 +58,14 @@ impl Group {
         readable && held.all(|held| Some(held) == first)
     }
 
+    /// Whether the newest row is a tombstone wherever there is one. Older ones stay until a drive has something else to write.
+    pub(crate) fn is_gone(&self) -> bool {
+        let is_gone = |head: &Head| head.kind == types::Kind::Tombstone;
+        self.rows
+            .iter()
+            .all(|held| matches!(held, Held::Rows(rows) if rows.first().is_none_or(is_gone)))
+    }
+
     /// Everything that some drive holds.
     pub(crate) fn heads(&self) -> impl Iterator<Item = &Head> {
         fn rows(held: &Held) -> &[Head] {
