@@ -35,10 +35,10 @@ pub trait Holders: Send + Sync + 'static {
     }
 
     /// Returns once the store was told all grants and admissions that the ledger had committed at the
-    /// time of the call, or when that takes too long. A drive that refuses a lease may know of an
+    /// time of the call, or with `false` when that takes too long. A drive that refuses a lease may know of an
     /// admission before this process does; without this the lease is given up for nothing.
-    fn catch_up(&self) -> Sending<()> {
-        Box::pin(ready(()))
+    fn catch_up(&self) -> Sending<bool> {
+        Box::pin(ready(true))
     }
 }
 

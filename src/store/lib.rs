@@ -55,6 +55,7 @@ mod upload;
 mod uploads;
 mod versions;
 mod walk;
+mod whereabouts;
 mod wire;
 mod writers;
 

@@ -203,8 +203,16 @@ impl<V: View> Part<V> {
         while let Some(entry) = self.scan.next::<V>().await? {
             let shown = match entry.listing {
                 Listing::Show(shown) => Some(shown),
-                Listing::Hide => self.ask_new_home(request, &entry.key).await?,
+                Listing::Hide => None,
                 Listing::Ask => self.ask(&self.scan.set, request, &entry.key).await?,
+            };
+            let shown = match shown {
+                // The current version is the last to leave.
+                Some(shown) if V::WANT == Want::Latest => Some(shown),
+                here => {
+                    let there = self.ask_new_home(request, &entry.key).await?;
+                    here.into_iter().chain(there).reduce(V::join)
+                }
             };
             match (shown, common_prefix(request, &entry.key)) {
                 (None, None) => {}
@@ -242,7 +250,7 @@ impl<V: View> Part<V> {
         V::ask(set, &Spot::bare(register, slot)).await
     }
 
-    /// A key that is gone here may have been moved after its new home was looked at.
+    /// What is gone here may have been moved after its new home was looked at.
     async fn ask_new_home(
         &self,
         request: &ListRequest,

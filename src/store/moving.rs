@@ -7,25 +7,22 @@
 
 use std::sync::Arc;
 
-use drive::{Register, RowsRequest, Scan, Space, Want};
+use drive::{Register, Scan, Space, Want};
 use quorum::Listing;
 use types::{BucketId, Head, Kind, ObjectKey, Order, Slot, Timestamp, VersionId};
 
 use crate::decide::{Decided, Voices, decide, decide_with};
 use crate::error::Error;
 use crate::gates::{For, Pass};
-use crate::get::{Found, missing};
-use crate::holder::{FENCED, NOT_MINE};
+use crate::holder::NOT_MINE;
 use crate::list::{Current, Finder};
 use crate::place::Spot;
 use crate::pools::{Bound, Home, Site};
 use crate::properties::Properties;
 use crate::scan::SetScan;
-use crate::set::{Asked, ErasureSet};
+use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// How often a key is looked for whose slot moves meanwhile.
-const LOOKS_MAX: usize = 10;
 const NO_SET: Error = Error::Unavailable("no such set");
 
 /// The right to change a key here and now, in a set that its slot does not leave.
@@ -62,70 +59,6 @@ impl Store {
             Site::Settled(home) => Ok((set(home)?, None)),
             Site::Moving { old, new } => Ok((set(old)?, Some(set(new)?))),
         }
-    }
-
-    /// A version that is not in the first set where it could be: in the second one, or nowhere.
-    pub(crate) async fn find_elsewhere(
-        &self,
-        spot: &Spot,
-        location: &placement::Location,
-        version: Option<VersionId>,
-        mut new: Option<&Arc<ErasureSet>>,
-    ) -> Result<Found, Error> {
-        for _ in 0..LOOKS_MAX {
-            let found = match new {
-                Some(new) => new.find(spot, version).await,
-                None => Err(missing(version)),
-            };
-            match found {
-                Err(Error::NoSuchKey | Error::NoSuchVersion) => {}
-                found => return found,
-            }
-            if self.knows_homes(spot, location).await? {
-                return Err(missing(version));
-            }
-            let (old, then) = self.sets_of(location)?;
-            new = then;
-            match old.find(spot, version).await {
-                Err(Error::NoSuchKey | Error::NoSuchVersion) => {}
-                found => return found,
-            }
-        }
-        Err(Error::Unavailable("the key's slot moves"))
-    }
-
-    /// Whether the key can be in no other set than where this process takes it to be. To move a slot is to
-    /// grant it anew, and before a key is made or moved elsewhere that grant is known to the drives of the
-    /// set where it was: they refuse an older one.
-    async fn knows_homes(
-        &self,
-        spot: &Spot,
-        location: &placement::Location,
-    ) -> Result<bool, Error> {
-        if self.holders.are_none() {
-            return Ok(true);
-        }
-        let (set, new) = self.sets_of(location)?;
-        for set in std::iter::once(set).chain(new) {
-            let request = RowsRequest {
-                raise: Some(set.holder.newest(spot.slot)),
-                slot: spot.slot,
-                register: Arc::clone(&spot.register),
-                want: Want::Latest,
-            };
-            let needed = set.standard.read_quorum();
-            let places: Vec<usize> = (0..set.len()).collect();
-            let heard = |asked: &Asked| (asked.ballot.voters().len() >= needed).then_some(());
-            match set.ask(&request, &places, needed, heard).await {
-                Ok(_) => {}
-                Err(FENCED) => {
-                    self.holders.catch_up().await;
-                    return Ok(false);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(true)
     }
 
     /// The set that a key is in, as far as can be told without its holder.

@@ -12,10 +12,10 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 
 /// Fences that are raised side by side.
-const RAISED_MAX: usize = 128;
+pub(crate) const RAISED_MAX: usize = 128;
 
 /// A request that raises a fence, and asks for nothing.
-fn raise(fence: Fence) -> RowsRequest {
+pub(crate) fn raise(fence: Fence) -> RowsRequest {
     let key = ObjectKey::parse("-").expect("a dash is a key");
     RowsRequest {
         raise: Some(fence),

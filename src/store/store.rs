@@ -206,6 +206,10 @@ impl Store {
         }
         let (spot, set) = self.object(bucket, key).await?;
         let current = set.look(&spot, Want::Latest).await?;
+        if current.is_none() && !self.pools.is_one() {
+            // It may just have moved.
+            return Ok(());
+        }
         expect.check(current.as_ref().map(|(head, _)| head))
     }
 
@@ -246,13 +250,8 @@ impl Store {
     ) -> Result<Found, Error> {
         let location = placement::locate(self.deployment, bucket, key);
         let spot = Spot::new(Register::object(bucket, key), &location, 0);
-        let (set, new) = self.sets_of(&location)?;
-        match set.find(&spot, version).await {
-            Err(Error::NoSuchKey | Error::NoSuchVersion) if !self.pools.is_one() => {
-                Box::pin(self.find_elsewhere(&spot, &location, version, new)).await
-            }
-            found => found,
-        }
+        self.anywhere(&location, |set| set.find(&spot, version))
+            .await
     }
 
     /// Deletes an object, or one version of it.
@@ -328,28 +327,18 @@ impl Store {
 
     /// Lists current objects.
     pub async fn list(&self, request: &ListRequest) -> Result<ListPage, Error> {
-        loop {
-            let map = self.pools.map();
-            let sets = self.pools.used(&self.sets);
-            let page = list(&sets, &self.finder(request.bucket), request).await;
-            // Keys may have gone to where nothing was looked for.
-            if self.pools.is_still(&map) {
-                return page;
-            }
-        }
+        self.everywhere(
+            |sets| async move { list(&sets, &self.finder(request.bucket), request).await },
+        )
+        .await
     }
 
     /// Lists versions and delete markers.
     pub async fn list_versions(&self, request: &VersionsRequest) -> Result<VersionsPage, Error> {
-        loop {
-            let map = self.pools.map();
-            let sets = self.pools.used(&self.sets);
-            let finder = self.finder(request.keys.bucket);
-            let page = list_versions(&sets, &finder, request).await;
-            if self.pools.is_still(&map) {
-                return page;
-            }
-        }
+        self.everywhere(|sets| async move {
+            list_versions(&sets, &self.finder(request.keys.bucket), request).await
+        })
+        .await
     }
 
     /// Heals one object.

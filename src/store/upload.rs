@@ -113,12 +113,16 @@ impl Store {
         key: &ObjectKey,
         id: Order,
     ) -> Result<Upload, Error> {
-        let (at, set) = self.upload_spot(bucket, key, id).await?;
-        let found = set.look(&at.upload, Want::Latest).await?;
-        let (head, asked) = found.ok_or(Error::NoSuchUpload)?;
-        let row = set.row(&at.upload, &head, &asked).await?;
-        let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-        Ok(Upload { head, properties })
+        let location = placement::locate(self.deployment, bucket, key);
+        let at = &UploadSpot::new(bucket, key, location, id);
+        self.anywhere(&location, |set| async move {
+            let found = set.look(&at.upload, Want::Latest).await?;
+            let (head, asked) = found.ok_or(Error::NoSuchUpload)?;
+            let row = set.row(&at.upload, &head, &asked).await?;
+            let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
+            Ok(Upload { head, properties })
+        })
+        .await
     }
 
     /// Gives an upload up. Its parts are gone soon after.

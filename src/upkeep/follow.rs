@@ -97,15 +97,14 @@ impl Follower {
 }
 
 /// Waits, but not for long, until a [`Follower`] has `told` the store all that the ledger has committed.
-pub async fn catch_up(ledger: Arc<Ledger>, mut told: watch::Receiver<u64>) {
+/// Says whether it has.
+pub async fn catch_up(ledger: Arc<Ledger>, mut told: watch::Receiver<u64>) -> bool {
     let caught_up = async {
-        // Without its leader the ledger knows nothing new that counts.
-        if ledger.barrier().await.is_ok() {
-            let applied = *ledger.changes().borrow();
-            let _ = told.wait_for(|told| *told >= applied).await;
-        }
+        ledger.barrier().await.ok()?;
+        let applied = *ledger.changes().borrow();
+        told.wait_for(|told| *told >= applied).await.ok().map(drop)
     };
-    let _ = timeout(CATCH_UP_WITHIN, caught_up).await;
+    timeout(CATCH_UP_WITHIN, caught_up).await == Ok(Some(()))
 }
 
 /// The sets that have drives, each with its pool.

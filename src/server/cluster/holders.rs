@@ -54,7 +54,7 @@ impl Holders for Router {
         Box::pin(join_all(calls))
     }
 
-    fn catch_up(&self) -> Sending<()> {
+    fn catch_up(&self) -> Sending<bool> {
         Box::pin(upkeep::catch_up(
             Arc::clone(&self.ledger),
             self.told.clone(),

@@ -118,12 +118,12 @@ impl Holders for Way {
         Box::pin(join_all(answers.collect::<Vec<_>>()))
     }
 
-    fn catch_up(&self) -> Sending<()> {
+    fn catch_up(&self) -> Sending<bool> {
         if let Some(membership) = *self.roads.admitted.lock()
             && let Some(store) = self.roads.store(self.node)
         {
             store.admit(0, 0, membership);
         }
-        Box::pin(async {})
+        Box::pin(async { true })
     }
 }

@@ -109,7 +109,7 @@ impl Holders for Way {
         Box::pin(join_all(answers))
     }
 
-    fn catch_up(&self) -> Sending<()> {
+    fn catch_up(&self) -> Sending<bool> {
         Box::pin(upkeep::catch_up(
             Arc::clone(&self.ledger),
             self.told.clone(),
