@@ -167,6 +167,7 @@ def any_node_tells_of_all(lab):
     lab.nodes[0].s3.put_object(Bucket=bucket, Key="k", Body=b"four")
     addresses = sorted(node.address for node in lab.nodes)
     for node in lab.nodes:
+        soon("each node has called each", lambda: all("offline" not in server["network"].values() for server in json.loads(admin(node).info())["servers"]))
         told = json.loads(admin(node).info())
         equal(sorted(server["endpoint"] for server in told["servers"]), addresses, f"the nodes through {node}")
         for server in told["servers"]:
@@ -228,5 +229,7 @@ def a_node_that_is_gone_is_told_of(lab):
     soon("its end is known", lambda: told()["state"] == "offline")
     equal([(drive["uuid"], drive["state"]) for drive in told()["drives"]], [(drive, "offline") for drive in before], "its drives")
     equal("uptime" in told(), False, "nobody knows for how long it runs")
+    counted = {"nodes_online": len(lab.nodes) - 1, "nodes_offline": 1, "drive_offline": len(before), "drive": len(before) * len(lab.nodes)}
+    soon("the metrics say so", lambda: {name: lab.nodes[0].metric(f"minio_cluster_{name}_total") for name in counted} == counted)
     lab.mend()
     soon("it is back", lambda: told()["state"] == "online")

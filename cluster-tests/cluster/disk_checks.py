@@ -16,9 +16,9 @@ SLOW_SECONDS = 2
 PAUSE_SECONDS, LEARN_SECONDS = 4, 9
 
 
-def online(node):
-    """How many of its own drives answer."""
-    return int(node.metric("minio_cluster_drive_online_total"))
+def offline(node):
+    """How many drives do not answer it."""
+    return int(node.metric("minio_cluster_drive_offline_total"))
 
 
 @contextlib.contextmanager
@@ -27,12 +27,12 @@ def hanging(node, disks):
     for disk in disks:
         disk.hang()
     try:
-        soon(f"{len(disks)} disks are known to hang", lambda: online(node) == len(node.drives) - len(disks), 2 * LEARN_SECONDS)
+        soon(f"{len(disks)} disks are known to hang", lambda: offline(node) == len(disks), 2 * LEARN_SECONDS)
         yield
     finally:
         for disk in disks:
             disk.go_on()
-    soon("they are back", lambda: online(node) == len(node.drives))
+    soon("they are back", lambda: offline(node) == 0)
 
 
 @contextlib.contextmanager

@@ -167,6 +167,8 @@ mod tests {
         fn facts(&self) -> Facts {
             let (drives, buckets, moving, heal) = (Vec::new(), 0, 0, HealFacts::default());
             Facts {
+                other_drives: Vec::new(),
+                nodes: (1, 1),
                 server: "a:1".to_owned(),
                 health: self.health(),
                 drives,

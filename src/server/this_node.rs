@@ -1,6 +1,6 @@
 //! This node as its probes and metrics see it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use drive::{Drive, Status};
 use http::HeaderMap;
 use kms::Keyring;
 use ledger::Ledger;
-use members::Members;
+use members::{Member, Members};
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
@@ -139,6 +139,42 @@ impl ThisNode {
         rebuild::progress(&self.formed, &self.store, &self.upkeep, colleagues)
     }
 
+    /// Its own drives, or those of all other nodes, as the `others` that live tell of them.
+    fn drives(&self, own: bool, others: &[Member]) -> Vec<DriveFacts> {
+        let heard = others.iter().flat_map(|other| &other.facts.drives);
+        let heard: BTreeMap<_, _> = heard
+            .map(|it| ((it.pool, it.set, it.place), (it.total, it.free)))
+            .collect();
+        let seat = |(seat, geometry): (&Arc<Seat>, Geometry)| {
+            let stats = seat.local().map(|local| local.stats()).unwrap_or_default();
+            let (at, online) = (seat.identity(), online(seat));
+            let heard = heard.get(&(at.pool, at.set, at.place)).copied();
+            let (total, free) = heard.unwrap_or((stats.disk_total, stats.disk_free));
+            // Nobody knows how much room there is on a drive that is gone.
+            let room = |room| if online { room } else { 0 };
+            DriveFacts {
+                path: seat.path().display().to_string(),
+                geometry,
+                online,
+                total_bytes: room(total),
+                free_bytes: room(free),
+                free_inodes: room(stats.inodes_free),
+                timeouts: stats.timeouts,
+                errors: stats.corrupt_reads,
+                batches: stats.batches,
+                returns: seat.returns(),
+            }
+        };
+        let seats = self.formed.sets.iter().flat_map(|set| {
+            let geometry = set.classes.standard;
+            set.seats.iter().map(move |seat| (seat, geometry))
+        });
+        seats
+            .filter(|(seat, _)| (seat.node() == self.formed.me) == own)
+            .map(seat)
+            .collect()
+    }
+
     /// Whether nobody asked for another parity.
     fn default_classes(&self) -> bool {
         let is_default = |set: &Set<Arc<Seat>>| {
@@ -181,29 +217,12 @@ impl Node for ThisNode {
     }
 
     fn facts(&self) -> Facts {
-        let seat = |(seat, geometry): (&Arc<Seat>, Geometry)| {
-            let stats = seat.local().map(|local| local.stats()).unwrap_or_default();
-            let online = online(seat);
-            // Nobody knows how much room there is on a drive that is gone.
-            let room = |room| if online { room } else { 0 };
-            DriveFacts {
-                path: seat.path().display().to_string(),
-                geometry,
-                online,
-                total_bytes: room(stats.disk_total),
-                free_bytes: room(stats.disk_free),
-                free_inodes: room(stats.inodes_free),
-                timeouts: stats.timeouts,
-                errors: stats.corrupt_reads,
-                batches: stats.batches,
-                returns: seat.returns(),
-            }
-        };
-        let seats = self.formed.sets.iter().flat_map(|set| {
-            let geometry = set.classes.standard;
-            set.seats.iter().map(move |seat| (seat, geometry))
-        });
-        let own = seats.filter(|(seat, _)| seat.node() == self.formed.me);
+        let others: Vec<Member> = self
+            .colleagues
+            .iter()
+            .flat_map(Colleagues::others)
+            .collect();
+        let nodes: BTreeSet<_> = self.formed.seats().map(|seat| seat.node()).collect();
         let (counters, upkeep) = (self.store.counters(), &self.upkeep);
         let (recounting, expected) = self.progress();
         let state = self.ledger.view();
@@ -215,7 +234,9 @@ impl Node for ThisNode {
                 .map(SocketAddr::to_string)
                 .unwrap_or_default(),
             health: self.health(),
-            drives: own.map(seat).collect(),
+            drives: self.drives(true, &[]),
+            other_drives: self.drives(false, &others),
+            nodes: (1 + others.len(), nodes.len()),
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
             moving: state.pools.moves.len() + usize::from(state.pools.uneven),

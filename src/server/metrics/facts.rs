@@ -38,8 +38,12 @@ pub(crate) struct Facts {
     pub(crate) server: String,
     /// The sets.
     pub(crate) health: HealthView,
-    /// Every drive.
+    /// This node's drives.
     pub(crate) drives: Vec<DriveFacts>,
+    /// Those of other nodes: no more is known than whether they answer, and their room.
+    pub(crate) other_drives: Vec<DriveFacts>,
+    /// How many nodes live, of how many.
+    pub(crate) nodes: (usize, usize),
     /// How key sources have answered.
     pub(crate) keys: kms::Health,
     /// How many buckets there are.

@@ -181,9 +181,10 @@ fn traffic(page: &mut Page, metrics: &Metrics) {
 }
 
 fn cluster(page: &mut Page, facts: &Facts) {
-    let online = facts.drives.iter().filter(|drive| drive.online).count();
-    let offline = facts.drives.len() - online;
-    let sum = |bytes: fn(&DriveFacts) -> u64| -> u64 { facts.drives.iter().map(bytes).sum() };
+    let drives = || facts.drives.iter().chain(&facts.other_drives);
+    let online = drives().filter(|drive| drive.online).count();
+    let (all, (living, nodes)) = (drives().count(), facts.nodes);
+    let sum = |bytes: fn(&DriveFacts) -> u64| -> u64 { drives().map(bytes).sum() };
     let healthy = facts.health.sets.iter().all(|set| set.is_writable());
     // Of each set's bytes, the part that is not parity, as far as nobody asks for another class.
     let usable = |bytes: fn(&DriveFacts) -> u64| -> u64 {
@@ -191,7 +192,7 @@ fn cluster(page: &mut Page, facts: &Facts) {
             let geometry = drive.geometry;
             bytes(drive) / geometry.drives() as u64 * geometry.data() as u64
         };
-        facts.drives.iter().map(part).sum()
+        drives().map(part).sum()
     };
     let (total, free) = (
         sum(|drive| drive.total_bytes),
@@ -206,18 +207,18 @@ fn cluster(page: &mut Page, facts: &Facts) {
     gauge(
         "minio_cluster_drive_offline_total",
         "Drives that do not answer.",
-        offline as u64,
+        (all - online) as u64,
     );
+    gauge("minio_cluster_drive_total", "Drives.", all as u64);
     gauge(
-        "minio_cluster_drive_total",
-        "Drives.",
-        facts.drives.len() as u64,
+        "minio_cluster_nodes_online_total",
+        "Nodes that answer.",
+        living as u64,
     );
-    gauge("minio_cluster_nodes_online_total", "Nodes that answer.", 1);
     gauge(
         "minio_cluster_nodes_offline_total",
         "Nodes that do not answer.",
-        0,
+        nodes.saturating_sub(living) as u64,
     );
     gauge(
         "minio_cluster_health_status",

@@ -35,6 +35,8 @@ fn facts() -> Facts {
             default_classes: true,
         },
         drives: vec![drive("/d1", true), drive("/d2", false)],
+        other_drives: Vec::new(),
+        nodes: (1, 1),
         keys: kms::Health::default(),
         buckets: 3,
         certificate_expiry_s: None,
