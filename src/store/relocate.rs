@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::expect::Expect;
 use crate::gates::Pass;
 use crate::get::Found;
+use crate::heal::Depth;
 use crate::holder::{Lease, NOT_MINE};
 use crate::inline::Whose;
 use crate::moving::{Crossing, Side, has_uploads};
@@ -117,7 +118,10 @@ impl Store {
             if let Some(group) = next.filter(is_alive) {
                 match self.crossing_of(set, &group) {
                     Some(Ok(crossing)) => due.push(crossing),
-                    Some(Err(slot)) => drop(clear.remove(&slot)),
+                    Some(Err(slot)) => {
+                        clear.remove(&slot);
+                        self.clear_up(set, &group, slot).await;
+                    }
                     None => {}
                 }
             }
@@ -167,6 +171,26 @@ impl Store {
             key,
             location,
         }))
+    }
+
+    /// Takes away what would keep a slot in its old home for good: stray parts, and an upload whose begin was cut off and
+    /// showed only after its key had left. Nobody was told of that one. What fails is tried in the next pass.
+    async fn clear_up(&self, old: &Arc<ErasureSet>, group: &Group, slot: Slot) -> Option<()> {
+        let register = Arc::new(Register::from_bytes(&group.register)?);
+        if !group.agrees() {
+            old.hints.note(&register, slot, Depth::Rows);
+        }
+        let at = UploadSpot::of(self.deployment, &register)
+            .filter(|_| register.space() == drive::Space::Uploads)?;
+        let (bucket, key, location) = home(self.deployment, &register)?;
+        let (turn, begun) = (
+            self.turn(bucket, &key, location).await.ok()?,
+            group.heads().next()?.modified,
+        );
+        if !Arc::ptr_eq(&turn.set, old) {
+            old.give_up(&at, begun).await.ok()?;
+        }
+        Some(())
     }
 
     async fn leave(&self, crossing: &Crossing) -> Leave {
