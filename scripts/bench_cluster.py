@@ -25,6 +25,10 @@ DATASET = {4 * KIB: 4000, MIB: 96, 64 * MIB: 4}
 NODES = 4
 # What a row must reach: a multiple of what one process does.
 AGAINST_ONE = {("put", 4 * KIB, 64): 0.4}
+# Seconds of CPU for a GiB of large objects beside the way between nodes: client, HTTP, coding, hashes and disk, and MD5 in eight
+# lanes for a PUT. Then how many GiB take that way at 12+4, and what `frames` calls it. And the ceiling in MiB/s of two cores with
+# neither MD5 nor TLS between nodes. None of this is measured in the run.
+CEILINGS = {"put": (0.90 + 0.36, 1.0, "Stage", 827), "get": (0.64, 0.75, "Read", 1432)}
 
 
 class Group:
@@ -205,7 +209,7 @@ def holders(options, group, keys=32, rounds=12):
                 f"another: **{far - near:+.2f} ms** for a remote holder."]
 
 
-def rebuild(options, group, large=24):
+def rebuild(options, group, large=96):
     """How fast a replaced drive gets its shards back. Each byte is made of one of every data shard, and all
     drives are on one disk: the limit is what that writes, shared by all that is read and written."""
     bench, data_shards = options.bench, NODES * 4 - 4
@@ -236,8 +240,8 @@ def rebuild(options, group, large=24):
 
 
 def table(bench, results, names):
-    lines = [f"| op | size | clients | {' | '.join(names)} | cluster / one | target | | CPU ms/op, one and cluster |",
-             "|---|---|---:|" + "---:|" * len(names) + "---:|---|---|---|"]
+    lines = [f"| op | size | clients | {' | '.join(names)} | cluster / weed | cluster / one | target | | CPU ms/op, one and cluster |",
+             "|---|---|---:|" + "---:|" * len(names) + "---:|---:|---|---|---|"]
     for row, by_name in results.items():
         op, size, clients = row
         median = lambda name, field: statistics.median(report[field] for report in by_name[name])
@@ -246,9 +250,10 @@ def table(bench, results, names):
         ratio, target = figures[names[1]] / figures[names[0]], AGAINST_ONE.get(row)
         errors = sum(report["errors"] for reports in by_name.values() for report in reports)
         word = (bench.verdict(ratio, target, True) if target else "") + (f" {errors} errors" if errors else "")
+        of_weed = f"{figures[names[1]] / figures[names[2]]:.2f}" if len(names) > 2 else ""
         cpu = " / ".join(f"{median(name, 'server_cpu_us') / 1000:.2f}" for name in names[:2])
         lines.append(f"| {op.upper()} | {bench.SIZES[size]} | {clients} | "
-                     f"{' | '.join(bench.number(figures[name]) for name in names)} | {ratio:.2f} | "
+                     f"{' | '.join(bench.number(figures[name]) for name in names)} | {of_weed} | {ratio:.2f} | "
                      f"{f'≥ {target:g}' if target else ''} | {word} | {cpu} |")
     return lines
 
@@ -263,9 +268,12 @@ def main(bench, words):
                              "more of them; or shard bytes between two nodes")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-cluster",
                         help="where the data goes; its disk is what is measured")
+    parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
+    parser.add_argument("--shards", help="the program of `cargo bench -p peer --bench shards`, if it is built already")
     options = parser.parse_args(words)
-    options.bench, options.no_sarsen = bench, False
-    bench.build(options)
+    options.bench, options.no_sarsen, options.frames = bench, False, None
+    if not options.no_build:
+        bench.build(options)
     shutil.rmtree(options.dir, ignore_errors=True)
     try:
         for name, part in {"rows": compare, "alone": alone, "growth": grow, "frames": frames}.items():
@@ -277,8 +285,23 @@ def main(bench, words):
 
 def frames(options):
     """What shard bytes cost between two nodes, beside HTTP/1.1 and tonic over the same TLS."""
-    command = ["cargo", "bench", "-q", "-p", "peer", "--bench", "shards", "--", str(options.seconds / 4)]
-    return ["", subprocess.run(command, cwd=options.bench.ROOT, check=True, text=True, stdout=subprocess.PIPE).stdout]
+    if not options.frames:
+        command = [options.shards] if options.shards else ["cargo", "bench", "-q", "-p", "peer", "--bench", "shards", "--"]
+        options.frames = subprocess.check_output([*command, str(options.seconds / 2)], cwd=options.bench.ROOT, text=True)
+    return ["", options.frames]
+
+
+def ceilings(options, results, name):
+    """Large objects against what the cores could do if shards cost what they do in a bare stream of tonic."""
+    lines = ["", "| 64 MiB | MiB/s | ceiling with tonic over TLS | share | target | | share of the ceiling without TLS and MD5 |",
+             "|---|---:|---:|---:|---|---|---:|"]
+    for op, (rest, hops, way, bare) in CEILINGS.items():
+        hop = int(re.search(rf"{way} \| \d+ \| tonic \| (\d+)", frames(options)[1])[1]) / 1000
+        ceiling = os.cpu_count() * 1024 / (rest + hops * hop)
+        speed = statistics.median(report["mib_per_s"] for report in results[op, 64 * MIB, 4][name])
+        lines.append(f"| {op.upper()} | {speed:.0f} | {ceiling:.0f} | {speed / ceiling:.2f} | ≥ 0.6 | "
+                     f"{options.bench.verdict(speed / ceiling, 0.6, True)} | {speed / (bare * os.cpu_count() / 2):.2f} |")
+    return lines
 
 
 def compare(options):
@@ -289,7 +312,7 @@ def compare(options):
         groups = [undo.enter_context(kind(bench, options.dir / kind.__name__)) for kind in kinds]
         names = [group.name for group in groups]
         measure(options, groups, results)
-    return table(bench, results, names)
+    return table(bench, results, names) + ceilings(options, results, names[1])
 
 
 def alone(options):
