@@ -25,10 +25,10 @@ DATASET = {4 * KIB: 4000, MIB: 96, 64 * MIB: 4}
 NODES = 4
 # What a row must reach: a multiple of what one process does.
 AGAINST_ONE = {("put", 4 * KIB, 64): 0.4}
-# Seconds of CPU for a GiB of large objects beside the way between nodes: client, HTTP, coding, hashes and disk, and MD5 in eight
-# lanes for a PUT. Then how many GiB take that way at 12+4, and what `frames` calls it. And the ceiling in MiB/s of two cores with
+# Seconds of CPU for a GiB of large objects beside the way between nodes: client, HTTP, coding, hashes and disk, and for a PUT one
+# stream of MD5 on each node. Then how many GiB take that way at 12+4, and what `frames` calls it. And the ceiling in MiB/s of two cores with
 # neither MD5 nor TLS between nodes. None of this is measured in the run.
-CEILINGS = {"put": (0.90 + 0.36, 1.0, "Stage", 827), "get": (0.64, 0.75, "Read", 1432)}
+CEILINGS = {"put": (0.90 + 1.63, 1.0, "Stage", 827), "get": (0.64, 0.75, "Read", 1432)}
 
 
 class Group:
@@ -124,7 +124,7 @@ def measure(options, groups, results):
             group.run("put", size, 16, "--prefix", f"set-{size}-", "--ops", count)
             group.run("get", size, 16, "--prefix", f"set-{size}-", "--keys", count, "--ops", 2 * count)
     for number in range(options.rounds):
-        for row in ROWS:
+        for row in ROWS[-2:] if options.large else ROWS:
             op, size, clients = row
             more = ["--prefix", f"r{number}-{size}-"] if op == "put" else ["--prefix", f"set-{size}-", "--keys", DATASET[size]]
             amount = ["--ops", 8 if op == "put" else 24] if size == 64 * MIB else ["--seconds", options.seconds]
@@ -270,8 +270,9 @@ def main(bench, words):
                         help="where the data goes; its disk is what is measured")
     parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
     parser.add_argument("--shards", help="the program of `cargo bench -p peer --bench shards`, if it is built already")
+    parser.add_argument("--large", action="store_true", help="of the rows, those of 64 MiB alone")
     options = parser.parse_args(words)
-    options.bench, options.no_sarsen, options.frames = bench, False, None
+    options.bench, options.no_sarsen, options.quick, options.frames = bench, False, False, None
     if not options.no_build:
         bench.build(options)
     shutil.rmtree(options.dir, ignore_errors=True)
@@ -293,11 +294,13 @@ def frames(options):
 
 def ceilings(options, results, name):
     """Large objects against what the cores could do if shards cost what they do in a bare stream of tonic."""
-    lines = ["", "| 64 MiB | MiB/s | ceiling with tonic over TLS | share | target | | share of the ceiling without TLS and MD5 |",
+    lines = ["", "| 64 MiB | MiB/s | ceiling with tonic over TLS, or the disk's | share | target | | share of the ceiling without TLS and MD5 |",
              "|---|---:|---:|---:|---|---|---:|"]
     for op, (rest, hops, way, bare) in CEILINGS.items():
         hop = int(re.search(rf"{way} \| \d+ \| tonic \| (\d+)", frames(options)[1])[1]) / 1000
         ceiling = os.cpu_count() * 1024 / (rest + hops * hop)
+        if op == "put":
+            ceiling = min(ceiling, options.bench.disk(options) * 12 / 16)
         speed = statistics.median(report["mib_per_s"] for report in results[op, 64 * MIB, 4][name])
         lines.append(f"| {op.upper()} | {speed:.0f} | {ceiling:.0f} | {speed / ceiling:.2f} | ≥ 0.6 | "
                      f"{options.bench.verdict(speed / ceiling, 0.6, True)} | {speed / (bare * os.cpu_count() / 2):.2f} |")
