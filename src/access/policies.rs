@@ -93,6 +93,7 @@ impl Policies {
             (_, Some(user)) => identities.policies_of(identities.users.get(user)?),
             (_, None) => BTreeSet::new(),
         };
+        say.user.reserve(policies.len());
         for name in policies {
             say.user.push(self.named(state, name)?);
         }

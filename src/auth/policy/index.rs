@@ -8,13 +8,17 @@ use crate::action::Actions;
 
 /// The statements of a policy by the beginnings of the names that they mean.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Index(Vec<Place>);
+pub(super) struct Index {
+    places: Vec<Place>,
+    /// What all beginnings but the empty one begin with.
+    shared: Vec<u8>,
+}
 
 /// Statements about names that begin alike.
 #[derive(Debug, Clone, PartialEq)]
 struct Place {
     begin: String,
-    /// Its first bytes, by which a search passes most places without a look into other memory.
+    /// Its first bytes behind what all share, by which a search passes most places without a look into other memory.
     lead: u128,
     /// The longest other beginning that this one has.
     within: Option<usize>,
@@ -30,8 +34,8 @@ pub(super) struct Entry {
 }
 
 /// Texts whose leads differ are in the order of these.
-fn lead(text: &str) -> u128 {
-    let mut bytes = text.bytes();
+fn lead(text: &[u8]) -> u128 {
+    let mut bytes = text.iter().copied();
     u128::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
 }
 
@@ -45,7 +49,20 @@ impl Index {
         let mut begins: Vec<(&str, usize)> = begins.collect();
         begins.sort_unstable();
         begins.dedup();
-        let mut index = Self::default();
+        let mut named = begins
+            .iter()
+            .map(|(begin, _)| *begin)
+            .filter(|begin| !begin.is_empty());
+        let first = named.next().unwrap_or_default();
+        let pairs = first
+            .bytes()
+            .zip(named.next_back().unwrap_or(first).bytes());
+        let mut index = Self {
+            places: Vec::new(),
+            shared: pairs
+                .map_while(|(one, other)| (one == other).then_some(one))
+                .collect(),
+        };
         for (begin, at) in begins {
             let Some(statement) = statements.get(at) else {
                 continue;
@@ -55,20 +72,25 @@ impl Index {
                 effect: statement.effect,
                 at,
             };
-            match index.0.last_mut().filter(|last| last.begin == begin) {
+            match index.places.last_mut().filter(|last| last.begin == begin) {
                 Some(last) => last.statements.push(entry),
                 None => {
-                    let last = index.0.len().checked_sub(1);
+                    let last = index.places.len().checked_sub(1);
                     let within = index
                         .chain(last)
                         .find(|(_, place)| begin.starts_with(&place.begin));
                     let place = Place {
                         begin: begin.to_owned(),
-                        lead: lead(begin),
+                        lead: lead(
+                            begin
+                                .as_bytes()
+                                .get(index.shared.len()..)
+                                .unwrap_or_default(),
+                        ),
                         within: within.map(|(at, _)| at),
                         statements: vec![entry],
                     };
-                    index.0.push(place);
+                    index.places.push(place);
                 }
             }
         }
@@ -77,7 +99,7 @@ impl Index {
 
     /// A place and all that it is within.
     fn chain(&self, from: Option<usize>) -> impl Iterator<Item = (usize, &Place)> {
-        let place = |at: usize| Some((at, self.0.get(at)?));
+        let place = |at: usize| Some((at, self.places.get(at)?));
         successors(from.and_then(place), move |(_, inner)| {
             inner.within.and_then(place)
         })
@@ -86,10 +108,18 @@ impl Index {
     /// The statements that may speak of a name. Beginnings are sorted: whichever the name has, the last one before it
     /// has them too, or is one.
     pub(super) fn about(&self, name: &str) -> impl Iterator<Item = Entry> {
-        let sought = (lead(name), name);
-        let after = self
-            .0
-            .partition_point(|place| (place.lead, place.begin.as_str()) <= sought);
+        let after = match name.as_bytes().strip_prefix(self.shared.as_slice()) {
+            Some(rest) => {
+                let sought = (lead(rest), name);
+                self.places
+                    .partition_point(|place| (place.lead, place.begin.as_str()) <= sought)
+            }
+            None => usize::from(
+                self.places
+                    .first()
+                    .is_some_and(|first| first.begin.is_empty()),
+            ),
+        };
         let places = self.chain(after.checked_sub(1));
         let places = places.filter(move |(_, place)| name.starts_with(&place.begin));
         places.flat_map(|(_, place)| place.statements.iter().copied())

@@ -111,6 +111,7 @@ impl Pattern {
             let taken = match self.pieces.get(at) {
                 None if rest.is_empty() => return true,
                 None => None,
+                Some(Piece::Any) if at + 1 == self.pieces.len() => return true,
                 Some(Piece::Any) => {
                     again = Some((at + 1, rest));
                     Some(rest)
