@@ -47,7 +47,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::UndoNeedsProof), 13),
     (Mutant::LeftOut(Rule::NewestFirst), 1),
     (Mutant::LeftOut(Rule::NeverGiveUp), 116),
-    (Mutant::LeftOut(Rule::CountWhoSucceeded), 59),
+    (Mutant::LeftOut(Rule::CountWhoSucceeded), 60),
     (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 1),
     (Mutant::LeftOut(Rule::ListAll), 41),
     (Mutant::LeftOut(Rule::ListByQuorum), 46),
@@ -64,7 +64,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::AckEarly, 3),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 2),
-    (Mutant::DrainUnheard, 1),
+    (Mutant::DrainUnheard, 307),
 ];
 
 /// Those for which no seed is noted yet, and the test that catches them. Each needs several rare things at once,
