@@ -181,17 +181,24 @@ async fn a_hung_drive_costs_its_callers_a_deadline_and_bounded_memory() {
     assert_eq!(next.err(), Some(Error::Timeout), "refused without waiting");
 
     drop((hung, early));
-    while fixture.stages.busy_for() >= IMPATIENT {
-        std::thread::yield_now();
+    // What waited is worked off first, and on a busy disk that misses the short deadline, too.
+    let stage = async |number| {
+        let register = Register::object(BucketId::from_u64(1), &key);
+        let mut stage = fixture.stages.begin(data(number), register)?;
+        stage.append(content(4, 10)).await?;
+        stage.finish().await
+    };
+    let mut number = 4;
+    while let Err(error) = stage(number).await {
+        assert!(error == Error::Timeout && number < 200, "{error}");
+        tokio::time::sleep(IMPATIENT).await;
+        number += 1;
     }
-    let mut stage = fixture.begin(4);
-    stage.append(content(4, 10)).await.unwrap();
-    stage.finish().await.unwrap();
     assert_eq!(
         fixture.files.staged_len(data(2)),
         None,
         "what timed out does not come back"
     );
-    fixture.files.discard_staged(data(4));
+    (4..=number).for_each(|number| fixture.files.discard_staged(data(number)));
     fixture.until_tmp_is_empty();
 }
