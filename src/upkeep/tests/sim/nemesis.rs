@@ -35,7 +35,7 @@ pub(crate) struct Troubles {
     /// Drives that hold the ledger hang or fail for a while.
     pub(crate) mirrors: bool,
     /// One node loses them all.
-    forgets: bool,
+    pub(crate) forgets: bool,
     /// The ledger's leader moves slots of the living.
     doubts: bool,
 }

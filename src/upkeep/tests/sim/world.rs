@@ -183,6 +183,11 @@ impl World {
         self.bucket
             .get_or_init(|| ledger.view().buckets["bucket"].id());
         self.until(|| self.all_serve()).await;
+        if self.plan.troubles.forgets {
+            // Beside a node that has no vote yet, one that forgets may be the loss of the majority.
+            self.until(|| self.serving().iter().all(|rooms| votes(&rooms.ledger)))
+                .await;
+        }
     }
 
     async fn until(&self, holds: impl Fn() -> bool) {
@@ -279,6 +284,12 @@ impl World {
         };
         Some(twin.rows(request).now_or_never()?.ok()?.to_vec())
     }
+}
+
+/// Whether a node has a vote, as it tells whoever meets it.
+fn votes(ledger: &Ledger) -> bool {
+    let met = ledger.answer(0, b"\"Meet\"\0\0".to_vec()).now_or_never();
+    String::from_utf8_lossy(&met.unwrap().unwrap()).contains(r#""votes":true"#)
 }
 
 /// Lets a world run its course. Says in short what happened, or what went wrong.
