@@ -64,7 +64,8 @@ impl Bay {
     /// The guest takes its place.
     pub(crate) fn take(&self) {
         if let Some(guest) = self.guest.lock().take() {
-            *self.twin.lock() = guest;
+            // Whoever still waits for the old one hears that it is gone.
+            std::mem::replace(&mut *self.twin.lock(), guest).crash();
         }
     }
 
