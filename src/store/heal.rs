@@ -220,8 +220,13 @@ impl Patient<'_> {
             return Ok(None);
         }
         let mut healed = Healed::unknown(self.set.len());
-        if sweep_stray(self.set, register, *slot).await? {
-            (healed.lacking, healed.clean) = (Places::NONE, true);
+        match sweep_stray(self.set, register, *slot).await {
+            Ok(true) => (healed.lacking, healed.clean) = (Places::NONE, true),
+            Ok(false) => {}
+            // It stays while a row of its object is damaged, and a void one stays until all drives vote. No drive
+            // needs a leftover to vote.
+            Err(Error::Damaged) => healed.lacking = Places::NONE,
+            Err(error) => return Err(error),
         }
         Ok(Some(healed))
     }
