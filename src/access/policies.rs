@@ -1,17 +1,19 @@
 //! Policies, ready to decide.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
 use auth::{AccessKey, Identity, Malformed, Owner, Policy, Say, built_in};
-use ledger::State;
+use ledger::{Edition, Identities, State};
 use parking_lot::Mutex;
 use types::{BucketId, BucketName};
 
 /// So many of each kind are kept ready.
 const READY_MAX: usize = 4096;
+/// Of so many users it is kept which policies they have.
+const HELD_MAX: usize = 65_536;
 
 /// Policies that were read, each with what tells it from the next one of the same place.
 struct Ready<K, V>(Mutex<HashMap<K, (V, Arc<Policy>)>>);
@@ -47,6 +49,13 @@ impl<K: Hash + Eq, V: PartialEq + Clone> Ready<K, V> {
     }
 }
 
+/// Which policies users have, their groups' too, for as long as no identity changes.
+#[derive(Default)]
+struct Held {
+    edition: Option<Edition<Identities>>,
+    by_user: HashMap<String, Arc<[Arc<Policy>]>>,
+}
+
 /// The policies of buckets and sessions by their text, and those with names and of keys by the entry that wrote them.
 #[derive(Default)]
 pub(crate) struct Policies {
@@ -54,6 +63,7 @@ pub(crate) struct Policies {
     sessions: Ready<String, String>,
     named: Ready<String, u64>,
     keys: Ready<String, u64>,
+    held: Mutex<Held>,
 }
 
 impl Policies {
@@ -88,14 +98,11 @@ impl Policies {
             return Some(say);
         }
         let owner = identity.session().map(|session| &session.owner);
-        let policies: BTreeSet<&str> = match (owner, identity.user()) {
-            (Some(Owner::Guest(_, policies)), _) => policies.iter().map(String::as_str).collect(),
-            (_, Some(user)) => identities.policies_of(identities.users.get(user)?),
-            (_, None) => BTreeSet::new(),
-        };
-        say.user.reserve(policies.len());
-        for name in policies {
-            say.user.push(self.named(state, name)?);
+        if let Some(Owner::Guest(_, names)) = owner {
+            let policies = names.iter().map(|name| self.named(state, name));
+            say.user = policies.collect::<Option<_>>()?;
+        } else if let Some(user) = identity.user() {
+            say.user = self.held_by(state, user)?;
         }
         let bucket = bucket.and_then(|name| Some((name, state.buckets.get(name.as_str())?)));
         if let Some((name, bucket)) = bucket
@@ -106,6 +113,24 @@ impl Policies {
             say.bucket = Some(understood(name.as_str(), policy)?);
         }
         Some(say)
+    }
+
+    fn held_by(&self, state: &State, user: &str) -> Option<Arc<[Arc<Policy>]>> {
+        let identities = &state.identities;
+        let edition = Some(identities.edition());
+        let mut held = self.held.lock();
+        if held.edition != edition || held.by_user.len() >= HELD_MAX {
+            held.edition = edition;
+            held.by_user = HashMap::new();
+        }
+        if let Some(policies) = held.by_user.get(user) {
+            return Some(Arc::clone(policies));
+        }
+        let names = identities.policies_of(identities.users.get(user)?);
+        let policies = names.into_iter().map(|name| self.named(state, name));
+        let policies: Arc<[_]> = policies.collect::<Option<_>>()?;
+        held.by_user.insert(user.to_owned(), Arc::clone(&policies));
+        Some(policies)
     }
 
     pub(crate) fn named(&self, state: &State, name: &str) -> Option<Arc<Policy>> {

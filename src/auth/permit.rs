@@ -141,7 +141,7 @@ const OWNERS: [Action; 3] = [
 #[derive(Debug, Default)]
 pub struct Say {
     /// Those of the user and of their groups.
-    pub user: Vec<Arc<Policy>>,
+    pub user: Arc<[Arc<Policy>]>,
     /// That of the bucket.
     pub bucket: Option<Arc<Policy>>,
     /// That of the key, if it has one: what it does not allow is not allowed, though the owner may.
@@ -292,7 +292,7 @@ mod tests {
                 &Identity::Anonymous,
                 Action::ListBucket,
                 &Say {
-                    user: Vec::new(),
+                    user: [].into(),
                     ..say
                 }
             ));
@@ -306,7 +306,7 @@ mod tests {
         };
         let deny = r#"{"Statement":{"Effect":"Deny","Action":"admin:*"}}"#;
         let denied = Say {
-            user: vec![Arc::new(Policy::of_identity(deny).unwrap())],
+            user: [Arc::new(Policy::of_identity(deny).unwrap())].into(),
             ..Say::default()
         };
         assert!(may(&user(), &Say::default()) && !may(&user(), &denied));
@@ -317,7 +317,7 @@ mod tests {
     fn a_key_may_do_no_more_than_its_owner_and_no_more_than_it_says() {
         let policy = |name| Arc::new(Policy::of_identity(crate::built_in(name).unwrap()).unwrap());
         let key = |own, key| Say {
-            user: vec![policy(own)],
+            user: [policy(own)].into(),
             key: Some(policy(key)),
             bucket: None,
         };

@@ -47,6 +47,6 @@ pub use refusal::Refusal;
 pub use seal::Sealer;
 pub use secret::ClusterSecret;
 pub use settings::{Revision, Settings, SettingsChange};
-pub use shared::Shared;
+pub use shared::{Edition, Shared};
 pub use state::{DriveSeat, Lease, Seat, State};
 pub use wire::{Call, Wire, WireError};

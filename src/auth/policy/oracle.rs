@@ -92,7 +92,7 @@ fn decisions_are_those_of_a_naive_reading() {
             continue;
         };
         let of_owner = Say {
-            user: say.user.clone(),
+            user: Arc::clone(&say.user),
             bucket: say.bucket.clone(),
             key: None,
         };

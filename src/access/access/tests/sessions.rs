@@ -204,7 +204,7 @@ fn allowed(by: &Identity, policy: Option<&str>) -> Vec<bool> {
     let mut context = Context::default();
     context.set("aws:username", "eve");
     let say = Say {
-        user: vec![Arc::new(Policy::of_identity(policy).unwrap())],
+        user: [Arc::new(Policy::of_identity(policy).unwrap())].into(),
         ..Say::default()
     };
     let questions = questions().into_iter();
