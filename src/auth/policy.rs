@@ -180,11 +180,13 @@ impl Policy {
                 "Could not parse the policy: Statement is empty!",
             ));
         }
-        let mut statements = Vec::with_capacity(written.len());
+        let mut statements: Vec<Statement> = Vec::with_capacity(written.len());
         for written in written {
             let (statement, actions) = Statement::read(written, of, variables)?;
             check(&statement, &actions)?;
-            statements.push(statement);
+            if !statements.iter_mut().any(|known| known.absorb(&statement)) {
+                statements.push(statement);
+            }
         }
         let mut conditions = statements.iter().flat_map(|one| &one.conditions);
         Ok(Self {

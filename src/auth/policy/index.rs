@@ -35,6 +35,9 @@ pub(super) struct Entry {
 
 /// Texts whose leads differ are in the order of these.
 fn lead(text: &[u8]) -> u128 {
+    if let Some(lead) = text.first_chunk() {
+        return u128::from_be_bytes(*lead);
+    }
     let mut bytes = text.iter().copied();
     u128::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
 }

@@ -120,6 +120,18 @@ impl Statement {
         }
     }
 
+    /// Takes on the actions of one that says the same of them, so that the rest is looked at once. Says whether it did.
+    pub(super) fn absorb(&mut self, other: &Self) -> bool {
+        let is_alike = self.effect == other.effect
+            && self.resources == other.resources
+            && self.conditions == other.conditions
+            && self.who == other.who;
+        if is_alike {
+            self.actions = self.actions.iter().chain(other.actions.iter()).collect();
+        }
+        is_alike
+    }
+
     /// What the names begin with that it speaks of. What has no name begins with nothing.
     pub(super) fn begins(&self) -> Vec<&str> {
         if self.resources.others || self.actions.iter().any(|action| !action.is_of_s3()) {
