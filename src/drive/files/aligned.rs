@@ -4,7 +4,7 @@
 /// block that disks in use have.
 pub(super) const ALIGNMENT: usize = 4096;
 
-/// A buffer that begins at a multiple of [`ALIGNMENT`]. Owned by one writer thread and lent to
+/// A buffer that begins at a multiple of [`ALIGNMENT`]. A drive has few, each lent to
 /// one write at a time, so that memory does not grow with the files being written.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
@@ -52,10 +52,14 @@ impl AlignedBuffer {
         self.len == self.capacity
     }
 
+    /// What was put in.
+    pub(super) fn content(&self) -> &[u8] {
+        &self.bytes[self.start..self.start + self.len]
+    }
+
     /// The whole blocks in it, and the bytes of the last, unfinished one.
     pub(super) fn split(&self) -> (&[u8], &[u8]) {
-        let content = &self.bytes[self.start..self.start + self.len];
-        content.split_at(self.len - self.len % ALIGNMENT)
+        self.content().split_at(self.len - self.len % ALIGNMENT)
     }
 }
 

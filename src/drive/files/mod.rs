@@ -6,6 +6,7 @@ mod aligned;
 mod entries;
 mod format;
 mod frames;
+mod gather;
 mod header;
 mod identity;
 mod inspect;

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use types::DataId;
 
+use super::gather::{Buffers, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StageFile;
 use super::workers::{BUFFER_LEN, Submitter, ThreadBuffer, Workers};
@@ -29,6 +30,7 @@ const QUEUED_KIB_MAX: u32 = 8 << 10;
 pub(crate) struct Stages {
     files: Arc<ShardFiles>,
     workers: Workers,
+    buffers: Buffers,
     room: Arc<Semaphore>,
     deadline: Duration,
 }
@@ -41,6 +43,7 @@ impl Stages {
         Self {
             files,
             workers: Workers::new("drive-stage", THREADS_MAX),
+            buffers: Buffers::default(),
             room,
             deadline,
         }
@@ -61,6 +64,7 @@ impl Stages {
         });
         Ok(Box::new(Handle {
             work,
+            gatherer: self.buffers.gatherer(),
             room: Arc::clone(&self.room),
             deadline: self.deadline,
             finished: false,
@@ -99,8 +103,8 @@ struct Progress {
 
 struct Queued {
     frames: Bytes,
-    // Given back when the frames are written or dropped.
-    _room: OwnedSemaphorePermit,
+    // Given back when the frames are written or dropped. What was gathered last has none: its buffer bounds it.
+    _room: Option<OwnedSemaphorePermit>,
 }
 
 /// How a stage ends.
@@ -248,9 +252,26 @@ fn frames_of(batch: &[Queued]) -> Vec<Bytes> {
 /// The async end of a stage.
 struct Handle {
     work: Arc<Work>,
+    gatherer: Gatherer,
     room: Arc<Semaphore>,
     deadline: Duration,
     finished: bool,
+}
+
+impl Handle {
+    async fn queue(&self, frames: Bytes) -> Result<(), Error> {
+        let kib = u32::try_from(frames.len().div_ceil(1024)).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.room).acquire_many_owned(kib.min(QUEUED_KIB_MAX));
+        let room = timeout(self.deadline, room)
+            .await
+            .map_err(|_| Error::Timeout)?;
+        let queued = Queued {
+            frames,
+            _room: Some(room.expect("the semaphore is never closed")),
+        };
+        self.work
+            .update(|progress| progress.queued.push_back(queued))
+    }
 }
 
 impl Stage for Handle {
@@ -262,26 +283,23 @@ impl Stage for Handle {
             if frames.is_empty() {
                 return Ok(());
             }
-            let kib = u32::try_from(frames.len().div_ceil(1024)).unwrap_or(u32::MAX);
-            let room = Arc::clone(&self.room).acquire_many_owned(kib.min(QUEUED_KIB_MAX));
-            let room = timeout(self.deadline, room)
-                .await
-                .map_err(|_| Error::Timeout)?;
-            let room = room.expect("the semaphore is never closed");
-            self.work.update(|progress| {
-                progress.queued.push_back(Queued {
-                    frames,
-                    _room: room,
-                })
-            })
+            for due in self.gatherer.add(frames).into_iter().flatten() {
+                self.queue(due).await?;
+            }
+            self.work.progress.lock().failed.clone().map_or(Ok(()), Err)
         })
     }
 
     fn finish(mut self: Box<Self>) -> Reply<Staged> {
         let (answer, reply) = oneshot::channel();
-        let asked = self
-            .work
-            .update(|progress| progress.end = Some(End::Finish(answer)));
+        let last = self.gatherer.take().map(|frames| Queued {
+            frames,
+            _room: None,
+        });
+        let asked = self.work.update(|progress| {
+            progress.queued.extend(last);
+            progress.end = Some(End::Finish(answer));
+        });
         self.finished = asked.is_ok();
         let deadline = self.deadline;
         Box::pin(async move {

@@ -1,0 +1,149 @@
+//! Short frames of one shard file, gathered for one long write.
+//!
+//! With twelve data shards a frame has 85 KiB, and to wake a thread for a direct write of it costs many times what a
+//! copy does. They are copied rather than kept: a frame holds its whole stripe in memory, for which other uploads wait.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::aligned::{ALIGNMENT, AlignedBuffer};
+use super::workers::BUFFER_LEN;
+
+/// Longer frames are worth a write of their own.
+const SHORT_MAX: usize = BUFFER_LEN / 3;
+/// Buffers of one drive. Who finds none writes frame by frame: nobody waits for a slow client.
+const BUFFERS_MAX: usize = 8;
+
+/// The buffers that are not in use, the last used one last; `None` for those that were never needed.
+type Free = Mutex<Vec<Option<AlignedBuffer>>>;
+
+/// The buffers of one drive, which go with its last stage.
+#[derive(Debug, Default)]
+pub(super) struct Buffers(Mutex<Weak<Free>>);
+
+impl Buffers {
+    /// For a file that begins.
+    pub(super) fn gatherer(&self) -> Gatherer {
+        let mut known = self.0.lock();
+        let fresh = || Arc::new(Mutex::new((0..BUFFERS_MAX).map(|_| None).collect()));
+        let free = known.upgrade().unwrap_or_else(fresh);
+        *known = Arc::downgrade(&free);
+        Gatherer {
+            free,
+            loan: None,
+            offset: 0,
+        }
+    }
+}
+
+/// Frames in a buffer, which lie in memory as they will in the file.
+struct Loan {
+    /// `None` once it is given back.
+    buffer: Option<AlignedBuffer>,
+    /// What lies before the first.
+    lead: usize,
+    free: Arc<Free>,
+}
+
+impl AsRef<[u8]> for Loan {
+    fn as_ref(&self) -> &[u8] {
+        let buffer = self.buffer.as_ref();
+        buffer.map_or(&[], |buffer| &buffer.content()[self.lead..])
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.free.lock().push(self.buffer.take());
+    }
+}
+
+/// Gathers the frames of one file.
+pub(super) struct Gatherer {
+    free: Arc<Free>,
+    loan: Option<Loan>,
+    /// Bytes that came so far.
+    offset: usize,
+}
+
+impl Gatherer {
+    /// Takes the next frames, and gives what is to be written now, in its order.
+    pub(super) fn add(&mut self, frames: Bytes) -> [Option<Bytes>; 2] {
+        let offset = self.offset;
+        self.offset = offset.wrapping_add(frames.len());
+        // The first frame is the only one of many files.
+        if offset == 0 || frames.len() > SHORT_MAX {
+            return [self.take(), Some(frames)];
+        }
+        if self.keep(&frames) {
+            return [None, None];
+        }
+        let full = self.take();
+        self.loan = self.borrow(offset % ALIGNMENT);
+        [full, (!self.keep(&frames)).then_some(frames)]
+    }
+
+    /// What is gathered so far.
+    pub(super) fn take(&mut self) -> Option<Bytes> {
+        self.loan.take().map(Bytes::from_owner)
+    }
+
+    /// Copies frames if there is room for them, and says so.
+    fn keep(&mut self, frames: &[u8]) -> bool {
+        let buffer = self.loan.as_mut().and_then(|loan| loan.buffer.as_mut());
+        let buffer = buffer.filter(|buffer| buffer.content().len() + frames.len() <= BUFFER_LEN);
+        buffer.is_some_and(|buffer| buffer.fill(frames).is_empty())
+    }
+
+    fn borrow(&self, lead: usize) -> Option<Loan> {
+        let kept = self.free.lock().pop()?;
+        let mut buffer = kept.unwrap_or_else(|| AlignedBuffer::new(BUFFER_LEN));
+        buffer.clear();
+        buffer.fill(&[0; ALIGNMENT][..lead]);
+        Some(Loan {
+            buffer: Some(buffer),
+            lead,
+            free: Arc::clone(&self.free),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is written for so many frames of a set with twelve data shards.
+    fn writes(buffers: &Buffers, count: u8) -> Vec<Bytes> {
+        let frames: Vec<Bytes> = (0..count).map(|at| vec![at; 87_414].into()).collect();
+        let mut gatherer = buffers.gatherer();
+        let due = frames.iter().flat_map(|frame| gatherer.add(frame.clone()));
+        let mut writes: Vec<Bytes> = due.flatten().collect();
+        writes.extend(gatherer.take());
+        assert!(writes.concat() == frames.concat());
+        writes
+    }
+
+    #[test]
+    fn short_frames_make_few_writes_that_lie_in_memory_as_in_the_file() {
+        let writes = writes(&Buffers::default(), 64);
+        assert_eq!(writes.len(), 7);
+        let mut offset = writes[0].len();
+        for write in &writes[1..] {
+            assert_eq!(write.as_ptr().addr() % ALIGNMENT, offset % ALIGNMENT);
+            offset += write.len();
+        }
+    }
+
+    #[test]
+    fn without_a_buffer_frames_pass_and_without_a_stage_no_buffer_stays() {
+        let buffers = Buffers::default();
+        let mut unwritten = writes(&buffers, 100);
+        assert_eq!(writes(&buffers, 5).len(), 5);
+        unwritten.remove(1);
+        assert_eq!(writes(&buffers, 5).len(), 2);
+        drop(unwritten);
+        assert!(buffers.0.lock().upgrade().is_none());
+    }
+}
