@@ -45,6 +45,11 @@ impl Store {
     where
         F: Future<Output = Result<T, Error>>,
     {
+        // A process has the pools with which it started.
+        if self.pools.is_one() {
+            let (set, _) = self.sets_of(location)?;
+            return look(set).await;
+        }
         for _ in 0..LOOKS_MAX {
             let map = self.pools.map();
             let (old, new) = self.sets_of(location)?;
