@@ -103,10 +103,21 @@ impl Store {
         after: u16,
         parts_max: usize,
     ) -> Result<Vec<Part>, Error> {
-        let (at, set) = self.upload_spot(bucket, key, upload).await?;
-        let heads = set.part_heads(&at, None, after, parts_max).await?;
+        let location = placement::locate(self.deployment, bucket, key);
+        let at = &UploadSpot::new(bucket, key, location, upload);
+        let found = self.anywhere(&location, |set| async move {
+            let heads = set.part_heads(at, None, after, parts_max).await?;
+            match heads.is_empty() {
+                true => Err(Error::NoSuchUpload),
+                false => Ok((Arc::clone(set), heads)),
+            }
+        });
+        let (set, heads) = match found.await {
+            Err(Error::NoSuchUpload) => return Ok(Vec::new()),
+            found => found?,
+        };
         let read = |(number, head): (u16, Head)| {
-            let (set, spot) = (Arc::clone(set), at.part(number));
+            let (set, spot) = (Arc::clone(&set), at.part(number));
             async move {
                 let row = find_row(&set, &spot.register, spot.slot, &head).await?;
                 let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;

@@ -204,13 +204,17 @@ impl Store {
         if *expect == Expect::Anything {
             return Ok(());
         }
-        let (spot, set) = self.object(bucket, key).await?;
-        let current = set.look(&spot, Want::Latest).await?;
-        if current.is_none() && !self.pools.is_one() {
-            // It may just have moved.
-            return Ok(());
+        let location = placement::locate(self.deployment, bucket, key);
+        let spot = &Spot::new(Register::object(bucket, key), &location, 0);
+        let current = self.anywhere(&location, |set| async move {
+            let found = set.look(spot, Want::Latest).await?;
+            found.map(|(head, _)| head).ok_or(Error::NoSuchKey)
+        });
+        match current.await {
+            Ok(head) => expect.check(Some(&head)),
+            Err(Error::NoSuchKey) => expect.check(None),
+            Err(error) => Err(error),
         }
-        expect.check(current.as_ref().map(|(head, _)| head))
     }
 
     /// Writes an object.

@@ -61,10 +61,14 @@ type Found = (String, Option<(Head, UploadSpot, Arc<ErasureSet>)>);
 impl Store {
     /// Lists uploads.
     pub async fn list_uploads(&self, request: &UploadsRequest) -> Result<UploadsPage, Error> {
-        let mut found = Vec::new();
-        for set in &self.pools.used(&self.sets) {
-            found.extend(self.uploads_in(set, request).await?);
-        }
+        let found = self.everywhere(|sets| async move {
+            let mut found: Vec<Found> = Vec::new();
+            for set in &sets {
+                found.extend(self.uploads_in(set, request).await?);
+            }
+            Ok(found)
+        });
+        let mut found = found.await?;
         let id = |found: &Found| found.1.as_ref().map(|(_, at, _)| at.id);
         found.sort_by(|left, right| (&left.0, id(left)).cmp(&(&right.0, id(right))));
         found.dedup_by(|left, right| left.1.is_none() && right.1.is_none() && left.0 == right.0);

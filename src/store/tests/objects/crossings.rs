@@ -6,17 +6,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use drive::Fault;
 use store::{
-    Depth, Error, Home, ListRequest, ListedVersion, Nobody, Put, Store, Versioning, VersionsRequest,
+    Depth, Error, Expect, Home, ListRequest, ListedVersion, Nobody, Put, Store, Tags,
+    UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{Kind, VersionId};
 
 use crate::recount::walk;
 use crate::rig::{
-    Rig, calm, content, delete, delete_version, deployment, get, grant, heads, list_of, names, put,
-    put_of, try_put, version,
+    Rig, bucket, calm, content, delete, delete_version, deployment, get, grant, heads, key,
+    list_of, names, put, put_of, try_put, version,
 };
 use crate::upload_crashes::mortal_set;
-use crate::uploads::{abort, complete, create, part};
+use crate::uploads::{abort, complete, create, part, parts};
 
 /// Two pools of one set each.
 struct Shore {
@@ -220,6 +221,48 @@ async fn an_upload_keeps_its_key_until_it_ends() {
     let whole = [content(140 << 10, 1), b"end".to_vec()].concat();
     assert!(get(&store, "a").await == Ok(whole));
     assert!(Shore::is_gone(&shore.old, "a").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_write_expects_is_held_against_both_homes() {
+    let shore = Shore::new();
+    shore.fill().await;
+    let store = shore.store(2, &all_in(1, Some(0)));
+    put(&store, "fresh", b"fresh").await;
+    let expect = Expect::Match(Tags::Any);
+    for name in ["small", "fresh"] {
+        assert_eq!(store.check(bucket(), &key(name), &expect).await, Ok(()));
+    }
+    let gone = store.check(bucket(), &key("gone"), &expect).await;
+    assert_eq!(gone, Err(Error::NoSuchKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_hears_of_a_move_while_listing_misses_no_upload_and_no_part() {
+    let shore = Shore::new();
+    let ahead = shore.store(1, &all_in(1, None));
+    let id = create(&ahead, "a").await.unwrap();
+    let first = part(&ahead, "a", id, 1, b"first").await;
+    calm().await;
+    drop(ahead);
+    let store = shore.store(2, &all_in(0, None));
+    let request = UploadsRequest {
+        bucket: bucket(),
+        prefix: String::new(),
+        after: None,
+        delimiter: None,
+        entries_max: 10,
+    };
+    let old = &shore.old.twins;
+    old.iter().for_each(|twin| twin.fail(Fault::Stall));
+    let hear = async {
+        store.set_homes(&all_in(1, Some(0)));
+        old.iter().for_each(|twin| twin.mend(Fault::Stall));
+    };
+    let (page, listed, ()) =
+        tokio::join!(store.list_uploads(&request), parts(&store, "a", id), hear);
+    assert_eq!(page.unwrap().entries.len(), 1);
+    assert_eq!(listed, Ok(vec![first]));
 }
 
 /// What comes after a crash.
