@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use drive::Register;
+use drive::{Register, Space};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use quorum::Places;
@@ -115,14 +115,16 @@ impl Store {
         loop {
             let next = union.next().await;
             let ended = next.is_none();
-            if let Some(group) = next.filter(is_alive) {
-                match self.crossing_of(set, &group) {
-                    Some(Ok(crossing)) => due.push(crossing),
-                    Some(Err(slot)) => {
-                        clear.remove(&slot);
-                        self.clear_up(set, &group, slot).await;
-                    }
-                    None => {}
+            if let Some(group) = next.filter(is_alive)
+                && let Some(register) = Register::from_bytes(&group.register)
+                && let Some(crossing) = self.crossing_of(set, &register)
+            {
+                if register.space() == Space::Objects {
+                    due.push(crossing);
+                } else if !group.is_gone() {
+                    // What belongs to an upload holds its slot here until the upload ends.
+                    clear.remove(&crossing.location.slot);
+                    self.clear_up(&crossing, Arc::new(register), &group).await;
                 }
             }
             if due.len() == MOVED_MAX || ended {
@@ -154,40 +156,41 @@ impl Store {
         clear
     }
 
-    /// The way of a key that has to leave a set. What belongs to an upload holds its slot there until the
-    /// upload ends.
-    fn crossing_of(&self, set: &Arc<ErasureSet>, group: &Group) -> Option<Result<Crossing, Slot>> {
-        let register = Register::from_bytes(&group.register)?;
-        let (bucket, key, location) = home(self.deployment, &register)?;
+    /// The way of a register's key, if that has to leave a set.
+    fn crossing_of(&self, set: &ErasureSet, register: &Register) -> Option<Crossing> {
+        let (bucket, key, location) = home(self.deployment, register)?;
         let (slot, (old, new)) = (location.slot, self.sets_of(&location).ok()?);
         let new = new.filter(|_| old.number == set.number && set.holder.holds(slot))?;
-        if register.space() != drive::Space::Objects {
-            return (!group.is_gone()).then_some(Err(slot));
-        }
-        Some(Ok(Crossing {
+        Some(Crossing {
             old: Arc::clone(old),
             new: Arc::clone(new),
             bucket,
             key,
             location,
-        }))
+        })
     }
 
-    /// Takes away what would keep a slot in its old home for good: stray parts, and an upload whose begin was cut off and
-    /// showed only after its key had left. Nobody was told of that one. What fails is tried in the next pass.
-    async fn clear_up(&self, old: &Arc<ErasureSet>, group: &Group, slot: Slot) -> Option<()> {
-        let register = Arc::new(Register::from_bytes(&group.register)?);
+    /// Sees to what would keep a slot in its old home for good. Rows on which drives differ are noted for heal; stray parts
+    /// that all have are left to the recount. An upload whose begin was cut off and showed only after its key had left is
+    /// given up: nobody was told of it. What fails is tried in the next pass.
+    async fn clear_up(
+        &self,
+        crossing: &Crossing,
+        register: Arc<Register>,
+        group: &Group,
+    ) -> Option<()> {
+        let (old, key) = (&crossing.old, &crossing.key);
+        let (bucket, location) = (crossing.bucket, crossing.location);
         if !group.agrees() {
-            old.hints.note(&register, slot, Depth::Rows);
+            old.hints.note(&register, location.slot, Depth::Rows);
         }
-        let at = UploadSpot::of(self.deployment, &register)
-            .filter(|_| register.space() == drive::Space::Uploads)?;
-        let (bucket, key, location) = home(self.deployment, &register)?;
-        let (turn, begun) = (
-            self.turn(bucket, &key, location).await.ok()?,
-            group.heads().next()?.modified,
-        );
+        if register.space() != Space::Uploads {
+            return None;
+        }
+        let turn = self.turn(bucket, key, location).await.ok()?;
         if !Arc::ptr_eq(&turn.set, old) {
+            let at = UploadSpot::of(self.deployment, &register)?;
+            let begun = group.heads().next()?.modified;
             old.give_up(&at, begun).await.ok()?;
         }
         Some(())
