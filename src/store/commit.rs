@@ -114,7 +114,8 @@ impl ErasureSet {
     /// The same as [`Self::may_begin`], with a moment's patience: drives may have come that are not known here
     /// yet, though the node that coded the bytes saw them.
     async fn wait_to_begin(&self, head: &Head, ready: Places) -> Result<(), Error> {
-        if self.may_begin(head, ready).is_ok() {
+        let is_ready = || self.may_begin(head, ready).is_ok() || self.can_bring_files(head, ready);
+        if is_ready() {
             return Ok(());
         }
         // Drives that just took their shard file are as healthy as can be known here; if they are gone
@@ -122,8 +123,7 @@ impl ErasureSet {
         if head.placed == Placed::File && ready.len() >= head.write_quorum() && is_due(self, head) {
             return Ok(());
         }
-        self.hear_until(head.class, || self.may_begin(head, ready).is_ok())
-            .await;
+        self.hear_until(head.class, is_ready).await;
         if self.can_bring_files(head, ready) {
             return Ok(());
         }
