@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use types::{DataId, Kind, Order};
+use types::{DataId, DeploymentId, DriveId, Kind, Order};
 
 use crate::contract::{
     Commit, Committed, Discard, Drive, Error, Identity, MetaWrite, Reply, Rows, RowsRequest, Scan,
@@ -91,6 +91,18 @@ impl Twin {
             identity: Arc::new(identity),
             state: Arc::new(Mutex::new(state)),
         }
+    }
+
+    /// An empty drive at a place of a set, for tests that care for no more of its identity.
+    pub fn at(set: u16, place: u8) -> Self {
+        let identity = Identity {
+            deployment: DeploymentId::from_bytes([7; 16]),
+            drive: DriveId::from_bytes([place + 1; 16]),
+            pool: 0,
+            set,
+            place,
+        };
+        Self::new(identity, u64::from(set) + u64::from(place))
     }
 
     /// Begins a fault.

@@ -356,8 +356,7 @@ pub(crate) async fn write<'m>(
 
 #[cfg(test)]
 mod tests {
-    use drive::{Fault, Identity, Twin};
-    use types::DeploymentId;
+    use drive::{Fault, Twin};
 
     use super::*;
     use crate::secret::ClusterSecret;
@@ -365,16 +364,7 @@ mod tests {
     /// Fails if records that are learned anew begin to be counted anew.
     #[tokio::test]
     async fn a_drive_that_was_away_brings_nothing_back() {
-        let twin = |place: u8| {
-            let identity = Identity {
-                deployment: DeploymentId::from_bytes([7; 16]),
-                drive: DriveId::from_bytes([place + 1; 16]),
-                pool: 0,
-                set: 0,
-                place,
-            };
-            Arc::new(Twin::new(identity, u64::from(place)))
-        };
+        let twin = |place| Arc::new(Twin::at(0, place));
         let twins: Vec<Arc<Twin>> = (0..4).map(twin).collect();
         let sealer = Sealer::new(&ClusterSecret::make().unwrap());
         let open = async |others| {

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use drive::{Fault, Identity, Twin};
+use drive::{Fault, Twin};
 use openraft::storage::RaftLogStorageExt;
 use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
-use types::DeploymentId;
 
 use super::*;
 use crate::mirror::Others;
@@ -17,16 +16,7 @@ struct Drives([Twin; 3]);
 
 impl Drives {
     fn new() -> Self {
-        Self([0, 1, 2].map(|place: u8| {
-            let identity = Identity {
-                deployment: DeploymentId::from_bytes([7; 16]),
-                drive: DriveId::from_bytes([place + 1; 16]),
-                pool: 0,
-                set: 0,
-                place,
-            };
-            Twin::new(identity, u64::from(place))
-        }))
+        Self([0, 1, 2].map(|place| Twin::at(0, place)))
     }
 
     /// Has these be away, and no others.

@@ -5,24 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Owner;
-use drive::{Drive, Fault, Identity, Twin};
+use drive::{Drive, Fault, Twin};
 use ledger::{
     Backup, ClusterSecret, Command, Error, Ledger, LedgerConfig, ProposeError, Refusal, Remains,
 };
 use tokio::time::timeout;
-use types::{DeploymentId, DriveId, Epoch};
+use types::Epoch;
 
 fn twins(count: u8) -> Vec<Arc<Twin>> {
-    let twin = |place: u8| {
-        let identity = Identity {
-            deployment: DeploymentId::from_bytes([7; 16]),
-            drive: DriveId::from_bytes([place + 1; 16]),
-            pool: 0,
-            set: 0,
-            place,
-        };
-        Arc::new(Twin::new(identity, u64::from(place)))
-    };
+    let twin = |place| Arc::new(Twin::at(0, place));
     (0..count).map(twin).collect()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use drive::{Drive, Identity, Twin};
+use drive::{Drive, Twin};
 use futures_util::future::join_all;
 use ledger::{
     Call, ClusterSecret, Command, Ledger, LedgerConfig, Objection, Remains, State, Wire, WireError,
@@ -13,7 +13,6 @@ use ledger::{
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use types::{DeploymentId, DriveId};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -102,16 +101,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Nodes that were never started.
     pub(crate) fn new(nodes: u64) -> Self {
-        let twin = |node: u64, place: u8| {
-            let identity = Identity {
-                deployment: DeploymentId::from_bytes([7; 16]),
-                drive: DriveId::from_bytes([place + 1; 16]),
-                pool: 0,
-                set: u16::try_from(node).unwrap(),
-                place,
-            };
-            Twin::new(identity, node + u64::from(place))
-        };
+        let twin = |node: u64, place: u8| Twin::at(u16::try_from(node).unwrap(), place);
         let drives = |node| (node, (0..3).map(|place| twin(node, place)).collect());
         Self {
             net: Arc::default(),
