@@ -27,7 +27,8 @@ pub enum DeleteBucketError {
     Ledger(#[from] ProposeError),
 }
 
-/// Deletes an empty bucket. Uploads that were never completed do not count, as in S3, and are given up.
+/// Deletes an empty bucket. Uploads that were never completed do not count, as in S3, and are given up once it is
+/// gone. Those that a failure or a crash leaves behind expire like any other.
 pub async fn delete_bucket(
     ledger: &Ledger,
     store: &Store,
@@ -45,13 +46,16 @@ pub async fn delete_bucket(
     let found = async {
         // Requests that saw the bucket alive are still under way; what they write is found.
         store.drain(id).await?;
-        check_empty(store, id).await?;
-        store.abort_uploads(id, now).await?;
-        Ok(())
+        check_empty(store, id).await
     };
     let found = found.await;
     ledger.propose(end(name, id, found.is_ok(), since)).await?;
-    found
+    found?;
+    // Not before: a bucket that is only closed may be opened again meanwhile, and take new ones.
+    if let Err(error) = store.abort_uploads(id, now).await {
+        tracing::warn!(bucket = name, %error, "uploads of a deleted bucket are left to expire");
+    }
+    Ok(())
 }
 
 fn end(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
