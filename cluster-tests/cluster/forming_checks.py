@@ -33,6 +33,12 @@ def says(node, pattern):
     print(f"       {node}: {lines()[0]}", flush=True)
 
 
+def start_with_a_secret(lab):
+    for node in lab.nodes:
+        node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
+    lab.start()
+
+
 @check
 @needs(3)
 def nodes_that_start_apart_and_in_any_order_form_one_store(plan):
@@ -178,9 +184,7 @@ def a_node_of_another_cluster_is_told_on_both_sides(plan):
 @needs(3)
 def a_restart_with_another_secret_is_told_on_both_sides(plan):
     with plan.lab() as lab:
-        for node in lab.nodes:
-            node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
-        lab.start()
+        start_with_a_secret(lab)
         odd, other = lab.nodes[1], lab.nodes[0]
         stored = [fill(odd, 10)]
         odd.stop()
@@ -212,9 +216,7 @@ def a_restart_with_other_arguments_is_told_on_both_sides(plan):
 @needs(3)
 def blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
     with plan.lab() as lab:
-        for node in lab.nodes:
-            node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
-        lab.start()
+        start_with_a_secret(lab)
         lab.kill()
         for node in lab.nodes:
             del node.root["SARSEN_CLUSTER_SECRET"]
