@@ -18,8 +18,11 @@ use super::segment::{ENTRY_LEN_MAX, FIRST_BATCH, Segment, Segments};
 /// How far behind the end of what is whole a later batch is looked for. No batch is longer, so
 /// whatever follows a damaged one begins within this.
 const LOOK_AHEAD: u64 = 2 * ENTRY_LEN_MAX as u64;
-/// Bytes read at once.
-const WINDOW: usize = 1 << 20;
+/// Bytes read at first: most segments that a start looks into are empty. It is more than a system
+/// reads ahead of a segment's header, which then no longer counts as a hole.
+const WINDOW_MIN: usize = 64 << 10;
+/// Each read is twice as long as the one before, up to this.
+const WINDOW_MAX: usize = 1 << 20;
 
 /// What the tail of a log turned out to be.
 pub(super) struct Replayed {
@@ -280,7 +283,8 @@ impl<'s> Reader<'s> {
     /// Reads a window that begins at `at`.
     fn fill(&mut self, at: u64, len: usize, source: Source) -> io::Result<()> {
         let rest = usize::try_from(self.segment.len - at).unwrap_or(usize::MAX);
-        let len = len.next_multiple_of(ALIGN).max(WINDOW).min(rest);
+        let ahead = (2 * self.window.len()).clamp(WINDOW_MIN, WINDOW_MAX);
+        let len = len.max(ahead).next_multiple_of(ALIGN).min(rest);
         self.memory.resize(len + ALIGN, 0);
         let from = self.memory.as_ptr().align_offset(ALIGN).min(ALIGN);
         self.window = from..from + len;
