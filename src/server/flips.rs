@@ -13,6 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use drive::Limits;
 use tempfile::TempDir;
 
 use crate::intent::joining;
@@ -28,6 +29,8 @@ const SHARD_HEADER: usize = 4096;
 const SIDE_BY_SIDE: usize = 6;
 /// The drive whose bytes are flipped under a start.
 const DAMAGED: usize = 1;
+/// Of the log. A damaged one is replaced, and a file system in memory pays for each of its pages.
+const SEGMENT_LEN: u64 = 1 << 20;
 /// Where a sync costs nothing.
 const MEMORY: &str = "/dev/shm";
 /// Used if it has so much room.
@@ -158,13 +161,13 @@ struct Place<'l> {
 impl Left {
     fn behind(home: &Path) -> Self {
         block_on(async {
-            let node = Node::start(home).await;
+            let node = start(home).await;
             node.fill().await;
             node.check("before").await;
         });
         let killed = Kept::of(home);
         block_on(async {
-            let node = Node::start(home).await;
+            let node = start(home).await;
             node.check("before").await;
             node.stop().await;
         });
@@ -219,14 +222,22 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     builder.enable_all().build().unwrap().block_on(work)
 }
 
+async fn start(home: &Path) -> Node {
+    let limits = Limits {
+        segment_len_max: SEGMENT_LEN,
+        ..Limits::default()
+    };
+    Node::start_within(home, limits).await
+}
+
 /// A server on damaged drives serves all, repairs all, and finds all whole at its next start.
 async fn survives(home: &Path, what: &str) {
-    let node = Node::start(home).await;
+    let node = start(home).await;
     node.check(what).await;
     node.make_whole(what).await;
     node.check(what).await;
     node.stop().await;
-    let node = Node::start(home).await;
+    let node = start(home).await;
     let joining = joining(&node.formed).len();
     assert_eq!(joining, 0, "{what}: at the next start");
     node.check(what).await;
@@ -282,7 +293,7 @@ fn a_flip_of_any_byte_is_served_around_and_repaired() {
 fn a_ledger_that_is_damaged_on_two_drives_opens_from_the_others() {
     let scratch = tempfile::tempdir().unwrap();
     block_on(async {
-        let node = Node::start(scratch.path()).await;
+        let node = start(scratch.path()).await;
         node.fill().await;
         node.stop().await;
         let mut found = Vec::new();

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, Formatted, Found, Identity, LocalDrive, MetaWrite, Options, Standing, Status};
+use drive::{
+    Drive, Formatted, Found, Identity, Limits, LocalDrive, MetaWrite, Options, Standing, Status,
+};
 use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint};
@@ -163,12 +165,19 @@ impl Formed {
 
 /// The drives of a node that is alone: looks, formats and opens in one go.
 pub(crate) fn form(config: &Config) -> Result<Formed, FormError> {
+    form_within(config, Limits::default())
+}
+
+/// As [`form`], with drives that keep to these limits.
+pub(crate) fn form_within(config: &Config, limits: Limits) -> Result<Formed, FormError> {
     if config.nodes.len() > 1 {
         return Err(FormError::Unfounded);
     }
     let nobody =
         |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
-    look(config, NodeId::new(1))?.form(None, nobody)
+    let mut looked = look(config, NodeId::new(1))?;
+    looked.limits = limits;
+    looked.form(None, nobody)
 }
 
 /// What was found at the directories of this node.
@@ -179,6 +188,7 @@ pub(crate) struct Looked {
     others: bool,
     dev: bool,
     seats: Vec<NamedSeat>,
+    limits: Limits,
 }
 
 /// Looks at every path of node `me`; nothing is written. Blocks, but not for a drive that hangs.
@@ -198,6 +208,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         others: config.nodes.len() > 1,
         dev: config.dev,
         seats,
+        limits: Limits::default(),
     })
 }
 
@@ -247,6 +258,7 @@ impl Looked {
         // Only a node alone knows that a deployment is new: else the ledger says who votes.
         let votes = known.is_none() && !self.others;
         let options = Options {
+            limits: self.limits.clone(),
             fresh: if votes {
                 Standing::Voting
             } else {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, Register, Row, RowsRequest, Scan, Status, Want};
+use drive::{Drive, Limits, Register, Row, RowsRequest, Scan, Status, Want};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use ledger::{ClusterSecret, Command, Ledger, LedgerConfig};
@@ -22,7 +22,7 @@ use types::{
 use upkeep::Follower;
 
 use crate::config::{Environment, load};
-use crate::form::{Formed, form};
+use crate::form::{Formed, form_within};
 use crate::intent::{joining, seat_drives};
 use crate::rebuild::{activate, admit, store_seat};
 use crate::stored::open_store;
@@ -95,10 +95,14 @@ pub(crate) const FILES: usize = 1 + PARTS.len() + 1;
 
 impl Node {
     pub(crate) async fn start(home: &Path) -> Self {
+        Self::start_within(home, Limits::default()).await
+    }
+
+    pub(crate) async fn start_within(home: &Path, limits: Limits) -> Self {
         let drives = (0..DRIVES).map(|place| home.join(format!("{place}")).into_os_string());
         let command = ["sarsen", "server"].map(OsString::from);
         let config = load(command.into_iter().chain(drives), &Tests).unwrap();
-        let formed = tokio::task::spawn_blocking(move || form(&config)).await;
+        let formed = tokio::task::spawn_blocking(move || form_within(&config, limits)).await;
         let formed = formed.unwrap().unwrap();
         let secret = ClusterSecret::from_bytes([7; 32]);
         let config = LedgerConfig::alone(formed.drives(), secret, 1);

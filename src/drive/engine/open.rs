@@ -85,7 +85,7 @@ pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Resul
             sync_directory(directory).map_err(io)?;
         }
     }
-    let segments = Segments::open(&log, expected.drive).map_err(io)?;
+    let segments = Segments::open(&log, expected.drive, &options.limits).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
     let manifests = Manifests::new(&index, expected.deployment, expected.drive);
     let (mut manifest, mut damage) = find_manifest(&manifests, &ids, options)?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::entry::Standing;
+use super::segment::SEGMENT_LEN;
 use crate::failpoint::Failpoints;
 
 /// The bounds within which a drive answers or counts as failing.
@@ -22,6 +23,9 @@ pub struct Limits {
     pub timeouts: u32,
     /// Bytes of index blocks kept in memory.
     pub cache_bytes: usize,
+    /// No new segment of the log is longer, whatever room the disk has. An entry that fits into
+    /// none is refused as by a full disk: less than 16 MiB is for tests.
+    pub segment_len_max: u64,
 }
 
 impl Default for Limits {
@@ -35,6 +39,7 @@ impl Default for Limits {
             reads_waiting: 4096,
             timeouts: 8,
             cache_bytes: 2 << 20,
+            segment_len_max: SEGMENT_LEN,
         }
     }
 }

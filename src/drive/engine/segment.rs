@@ -16,12 +16,13 @@ use types::DriveId;
 
 use super::batch::ALIGN;
 use super::bytes::Fields;
+use super::options::Limits;
 
 const MAGIC: [u8; 8] = *b"sarsens1";
 const CRC_AT: usize = ALIGN - 8;
 /// Segments of a disk with room are this long.
-const SEGMENT_LEN: u64 = 64 << 20;
-/// And never shorter than this: the longest entry must fit.
+pub(super) const SEGMENT_LEN: u64 = 64 << 20;
+/// And no shorter than this on a small one: the longest entry must fit.
 const SEGMENT_LEN_MIN: u64 = 16 << 20;
 /// No entry is longer.
 pub(super) const ENTRY_LEN_MAX: usize = 12 << 20;
@@ -205,12 +206,13 @@ pub(super) enum Purpose {
 
 impl Segments {
     /// Opens the directory, whose segments are still unknown.
-    pub(super) fn open(path: &Path, drive: DriveId) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, drive: DriveId, limits: &Limits) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let directory = rustix::fs::open(path, flags, Mode::empty())?;
         let disk = rustix::fs::fstatvfs(&directory)?;
         let disk_len = disk.f_blocks.saturating_mul(disk.f_frsize);
-        let len = (disk_len / 64).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN) / ALIGN as u64 * ALIGN as u64;
+        let len = (disk_len / 64).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN);
+        let len = len.min(limits.segment_len_max) / ALIGN as u64 * ALIGN as u64;
         Ok(Self {
             directory,
             drive,
@@ -471,7 +473,11 @@ impl Segments {
 
     /// The length of a new segment. The first is in use before it can be filled, so it is short.
     fn len_of(&self, id: u64) -> u64 {
-        if id == 1 { SEGMENT_LEN_MIN } else { self.len }
+        if id == 1 {
+            SEGMENT_LEN_MIN.min(self.len)
+        } else {
+            self.len
+        }
     }
 
     /// How many bytes may still be written for that purpose, from above.
@@ -528,7 +534,12 @@ mod tests {
     #[test]
     fn the_next_segment_is_filled_once_it_is_wanted_soon() {
         let scratch = crate::files::Scratch::new();
-        let segments = Segments::open(scratch.path(), DriveId::from_bytes([1; 16])).unwrap();
+        let segments = Segments::open(
+            scratch.path(),
+            DriveId::from_bytes([1; 16]),
+            &Limits::default(),
+        )
+        .unwrap();
         for _ in 0..4 {
             segments.prepare_new().unwrap();
         }
