@@ -2,7 +2,8 @@
 //! start. What is read is right, nothing panics, and all is repaired in place.
 //!
 //! `SARSEN_FLIP_EVERY` says which bytes: each Nth of a file, a few hundred in all if it is not
-//! set. `SARSEN_FLIP_FROM` shifts them: N runs, shifted by 0 to N − 1, flip every byte once.
+//! set. `SARSEN_FLIP_FROM` shifts them: N runs, shifted by 0 to N − 1, flip every offset once,
+//! each in data of its own. `SARSEN_FLIP_PADDING` leaves only each Nth byte of padding to a start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -25,6 +26,10 @@ const EVERY: usize = 997;
 const FEW: usize = 12;
 /// Bytes in front of a shard file's frames. They are read when the file is opened.
 const SHARD_HEADER: usize = 4096;
+/// Batches and headers are padded to a multiple of this.
+const BLOCK: usize = 4096;
+/// A zero with so many more on both sides is padding: no header of a batch has as many.
+const MARGIN: usize = 128;
 /// Servers that are flipped side by side: much of a start is waiting.
 const SIDE_BY_SIDE: usize = 6;
 /// The drive whose bytes are flipped under a start.
@@ -40,6 +45,8 @@ const MEMORY_MIN: u64 = 4 << 30;
 struct Slice {
     every: usize,
     from: usize,
+    /// Of padding each Nth; a prime, so that it is in step with nothing.
+    padding: usize,
 }
 
 impl Slice {
@@ -51,6 +58,7 @@ impl Slice {
         Self {
             every: number("SARSEN_FLIP_EVERY").unwrap_or(EVERY),
             from: number("SARSEN_FLIP_FROM").unwrap_or(0),
+            padding: number("SARSEN_FLIP_PADDING").unwrap_or(1),
         }
     }
 
@@ -99,7 +107,7 @@ impl Content {
         let mut bytes = fs::read(path).unwrap();
         let len = bytes.len() as u64;
         // Logs are prepared far ahead.
-        let blank = [0; 4096];
+        let blank = [0; BLOCK];
         while bytes.ends_with(&blank) {
             bytes.truncate(bytes.len() - blank.len());
         }
@@ -107,6 +115,12 @@ impl Content {
         bytes.truncate(used.map_or(0, |last| last + 1));
         bytes.shrink_to_fit();
         Self { bytes, len }
+    }
+
+    fn is_padding(&self, at: usize) -> bool {
+        let is_zero = |near: usize| self.bytes.get(near).is_none_or(|byte| *byte == 0);
+        let is_inside = (MARGIN..BLOCK - MARGIN).contains(&(at % BLOCK));
+        is_inside && (at - MARGIN..=at + MARGIN).all(is_zero)
     }
 }
 
@@ -181,7 +195,7 @@ impl Left {
     }
 
     /// The bytes of a slice, as far as a start reads them or forgets that it had; of the zeros
-    /// behind what is used, one. What both left is flipped once: under one of them and the other, in turn.
+    /// behind the last block in use, one. What both left is flipped once: under one of them and the other, in turn.
     fn places(&self, slice: &Slice) -> Vec<Place<'_>> {
         let shards = format!("{DAMAGED}/shards");
         let mut places = Vec::new();
@@ -189,7 +203,7 @@ impl Left {
             let other = &self.kept[1 - number].0;
             let of_drive = |file: &(&PathBuf, &Content)| file.0.starts_with(DAMAGED.to_string());
             for (nth, (path, content)) in kept.0.iter().filter(of_drive).enumerate() {
-                let mut used = content.bytes.len() + 1;
+                let mut used = content.bytes.len().next_multiple_of(BLOCK) + 1;
                 if path.starts_with(&shards) {
                     used = used.min(SHARD_HEADER);
                 }
@@ -198,7 +212,8 @@ impl Left {
                 let is_due = |at: &usize| {
                     let differs =
                         other.is_none_or(|other| other.bytes.get(*at) != content.bytes.get(*at));
-                    differs || at % 2 == number
+                    let is_wanted = (*at).is_multiple_of(slice.padding) || !content.is_padding(*at);
+                    is_wanted && (differs || at % 2 == number)
                 };
                 let of_file = slice.of(nth, used).filter(is_due);
                 places.extend(of_file.map(|at| Place { kept, path, at }));
