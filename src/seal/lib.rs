@@ -13,6 +13,8 @@ mod veil;
 pub use binder::{Binder, Binding};
 pub use envelope::{Context, Envelope, Kind, WrappedKey};
 pub use key::{Cipher, DataKey, OuterKey, Salt, Sealed};
+#[cfg(feature = "recorder")]
+pub use recorder::{pairs_watched, watch_pairs};
 pub use stream::{Opening, Run, Sealing, opened_len, sealed_len, sealed_range};
 pub use veil::{Place, Veil};
 

@@ -1,10 +1,40 @@
-//! For builds that test: notes each key and nonce that encrypt something, so that `scripts/soak nonces` finds any that come twice.
+//! For builds that test: notes each key and nonce that encrypt something, so that small worlds and `scripts/soak nonces` find any that come twice.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write;
 
-/// Appends a line to the file that `NONCE_RECORD` named when this was built: tests start servers without variables of their own.
+/// The fingerprint of a key, and a nonce.
+type Pair = ([u8; 32], [u8; 12]);
+
+thread_local! {
+    // No hash set: its keys would change what a seed means for a small world.
+    static WATCHED: RefCell<Option<BTreeSet<Pair>>> = const { RefCell::new(None) };
+}
+
+/// From now on this thread panics when it encrypts with a key and a nonce for the second time.
+pub fn watch_pairs() {
+    WATCHED.set(Some(BTreeSet::new()));
+}
+
+/// With how many it has encrypted since.
+pub fn pairs_watched() -> usize {
+    WATCHED.with_borrow(|pairs| pairs.as_ref().map_or(0, BTreeSet::len))
+}
+
 pub(crate) fn record(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
+    WATCHED.with_borrow_mut(|pairs| {
+        if let Some(pairs) = pairs {
+            let is_new = pairs.insert((*fingerprint, *nonce));
+            assert!(is_new, "a key and a nonce were used twice");
+        }
+    });
+    append(fingerprint, nonce);
+}
+
+/// Appends a line to the file that `NONCE_RECORD` named when this was built: tests start servers without variables of their own.
+fn append(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
     let Some(path) = option_env!("NONCE_RECORD") else {
         return;
     };
@@ -16,4 +46,19 @@ pub(crate) fn record(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
     let file = OpenOptions::new().create(true).append(true).open(path);
     let written = file.and_then(|mut file| file.write_all((line + "\n").as_bytes()));
     written.expect("a record with gaps would prove nothing");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::watch_pairs;
+    use crate::DataKey;
+
+    #[test]
+    #[should_panic(expected = "used twice")]
+    fn a_salt_that_comes_again_is_caught() {
+        watch_pairs();
+        let key = DataKey::new(Box::default());
+        key.seal(&[1; 16], b"one");
+        key.seal(&[1; 16], b"other");
+    }
 }

@@ -32,7 +32,11 @@ const UNSAFE_FILES: [&str; 3] = [
     "src/upkeep/tests/sim/entropy.rs",
 ];
 /// The files that may hold what belongs to a thread: for tests alone.
-const THREAD_FILES: [&str; 2] = ["src/quorum/left_out.rs", "src/upkeep/tests/sim/entropy.rs"];
+const THREAD_FILES: [&str; 3] = [
+    "src/quorum/left_out.rs",
+    "src/seal/recorder.rs",
+    "src/upkeep/tests/sim/entropy.rs",
+];
 /// The files of the admin API that may answer `NotImplemented`: the list, and those that speak another protocol.
 const MAY_BE_ABSENT: [&str; 5] = [
     "absent.rs",

@@ -11,8 +11,8 @@ use futures_util::StreamExt;
 use ledger::Ledger;
 use parking_lot::Mutex;
 use store::{
-    Complete, Delete, Error, Expect, ListRequest, Listed, NewUpload, Properties, Put, PutPart,
-    Store, Tags, Versioning, WriteError, Written,
+    Complete, Delete, Error, Expect, ListRequest, Listed, NewUpload, Put, PutPart, Store, Tags,
+    Versioning, WriteError, Written,
 };
 use tokio::time::{sleep, timeout};
 use types::{BucketId, ByteRange, Etag, ObjectKey, StorageClass, Timestamp, VersionId};
@@ -186,17 +186,18 @@ impl Client {
         &self,
         key: usize,
         expect: Expect,
-        mut bytes: Bytes,
+        bytes: Bytes,
     ) -> Result<Written, Error> {
+        let mut body = self.new_lock(key).body(0, bytes);
         let put = Put {
             versioning: self.world.plan.versioning,
             expect,
-            size: bytes.len() as u64,
+            size: body.bytes.len() as u64,
             class: StorageClass::Standard,
             now: now(),
         };
         let name = self::key(key);
-        let done = self.store.put(self.bucket, &name, &put, &mut bytes);
+        let done = self.store.put(self.bucket, &name, &put, &mut body);
         done.await.map_err(by_store)
     }
 
@@ -204,17 +205,19 @@ impl Client {
     async fn upload(&self, key: usize, expect: Expect, mut bytes: Bytes) -> Result<Written, Error> {
         let (name, class, now) = (self::key(key), StorageClass::Standard, now());
         let etag = Etag::Md5(store::md5_of(&bytes));
+        let lock = self.new_lock(key);
         let new = NewUpload {
-            properties: Properties::default(),
+            properties: lock.properties.clone(),
             class,
             now,
         };
         let upload = self.store.create_upload(self.bucket, &name, &new).await?;
         let mut parts = Vec::new();
-        for (number, mut part) in [(1, bytes.split_to(9)), (2, bytes)] {
+        for (number, part) in [(1, bytes.split_to(9)), (2, bytes)] {
+            let mut part = lock.body(number, part);
             let put = PutPart {
                 number,
-                size: part.len() as u64,
+                size: part.bytes.len() as u64,
                 class,
                 now,
             };
@@ -315,6 +318,7 @@ impl Client {
                 found => found?,
             };
             let (order, said) = (found.head.order, (found.head.size, found.head.etag));
+            let properties = found.properties.clone();
             let mut bytes = Vec::new();
             let mut pieces = std::pin::pin!(found.stream(ByteRange::whole(u64::MAX)));
             let read = async {
@@ -329,6 +333,7 @@ impl Client {
                 }
                 read => {
                     read?;
+                    let bytes = self.decrypt(key, &properties, bytes);
                     let are = (bytes.len() as u64, Etag::Md5(store::md5_of(&bytes)));
                     assert_eq!(said, are, "what is said of key {key}, and its bytes");
                     return Ok(bytes);

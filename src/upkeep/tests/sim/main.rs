@@ -16,6 +16,7 @@ mod nemesis;
 mod net;
 mod node;
 mod oracles;
+mod sealed;
 mod versions;
 mod ways;
 mod world;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use drive::{Drive, Fault, Status, Twin};
 use ledger::{ClusterSecret, Command, DriveSeat, Ledger, LedgerConfig, NodeConfig};
 use placement::Holder;
+use seal::Binder;
 use store::{SetConfig, Store};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -98,6 +99,7 @@ impl Node {
             sets.iter().map(config).collect(),
             Arc::new(way),
         ));
+        store.bind_by(Binder::new(ledger.keyring_root()));
         store.set_homes(&upkeep::homes_of(&ledger.view().pools));
         let (node, start) = holder(world, me);
         let follow = Follower::new(node, start).run(Arc::clone(&ledger), Arc::clone(&store), tell);

@@ -51,6 +51,8 @@ pub(crate) struct Plan {
     /// Whether each set is a pool.
     pub(crate) pools: bool,
     pub(crate) versioning: Versioning,
+    /// Whether objects are encrypted.
+    pub(crate) sealed: bool,
     /// Whether buckets are made and deleted.
     pub(crate) buckets: bool,
     /// How often nodes hear who lives.
@@ -95,6 +97,8 @@ impl Plan {
             } else {
                 Versioning::Off
             },
+            // One in four, and not by chance: the seeds that are noted for mutants keep their worlds.
+            sealed: matches!(seed % 8, 0 | 7),
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
@@ -297,6 +301,7 @@ pub(crate) async fn run(plan: Plan) -> Result<String, String> {
     if let Some(Mutant::LeftOut(rule)) = plan.mutant {
         quorum::leave_out(rule);
     }
+    seal::watch_pairs();
     let world = World::new(plan);
     let ended = timeout(AGE_MAX, course(&world)).await;
     oracles::say_holdings(&world);
