@@ -418,6 +418,9 @@ pub(crate) async fn live(
             11..=13 if world.plan.versioning == Versioning::Enabled => {
                 client.thin_out(key, &mut chance).await?
             }
+            15 if world.plan.sealed => {
+                client.hear(client.rewrap(key)).await;
+            }
             _ => {
                 if let Some(value) = client.read(key).await? {
                     seen[key] = value;

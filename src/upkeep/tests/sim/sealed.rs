@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use seal::{Context, DataKey, Envelope, Kind, Opening, OuterKey, Run, Salt, Sealing};
-use store::{Body, Extent, Properties};
+use store::{Body, Error, Extent, Properties};
 use types::ByteRange;
 
 use crate::clients::{Client, key};
@@ -107,6 +107,16 @@ impl Client {
             plain.extend_from_slice(&package.expect("a package is whole"));
         }
         plain
+    }
+
+    /// Gives the current version another envelope, of which no reader may notice anything.
+    pub(crate) async fn rewrap(&self, number: usize) -> Result<(), Error> {
+        let name = key(number);
+        let found = self.store.find(self.bucket, &name, None).await?;
+        let (old, data_key) = self.open(number, &found.properties);
+        let (new, version) = (self.wrap(number, &data_key), found.head.version);
+        let done = self.store.rewrap(self.bucket, &name, version, &old, &new);
+        done.await
     }
 
     fn wrap(&self, number: usize, data_key: &DataKey) -> Envelope {
