@@ -44,7 +44,8 @@ fn append(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
         .map(|byte| format!("{byte:02x}"))
         .collect();
     let file = OpenOptions::new().create(true).append(true).open(path);
-    let written = file.and_then(|mut file| file.write_all((line + "\n").as_bytes()));
+    // One write of 64 bytes: processes do not mix theirs, and it lies within a page, so that no kill cuts it.
+    let written = file.and_then(|mut file| file.write_all(format!("{line:63}\n").as_bytes()));
     written.expect("a record with gaps would prove nothing");
 }
 
