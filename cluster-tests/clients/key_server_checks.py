@@ -3,6 +3,7 @@
 OpenBao is real and AWS is moto; the others are the stand-ins of `key_protocols`.
 """
 
+import http.client
 import json
 import signal
 import time
@@ -11,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from authority import certify, openssl, vouch
 from botocore.exceptions import ClientError
 from client_checks import client
-from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, soon
+from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, sign, soon
 from key_protocols import AwsGate, Azure, Google, Kes, Kubernetes
 from key_servers import Bao, Moto
 
@@ -118,9 +119,17 @@ def key_server_vault_transit_fails_closed_and_recovers():
         assert 1 + node.rotate_keys() <= bao("GET", "transit/keys/main")["data"]["latest_version"], "a rotation was lost"
         bao("POST", "transit/keys/made.by.hand", derived=True)
         equal(node.put("made.by.hand"), None, "under a derived key")
+        slow, path = http.client.HTTPConnection(node.address, timeout=60), f"/{node.name}/slow"
+        wish = {"content-length": "4", "x-amz-server-side-encryption": "AES256"}
+        slow.request("PUT", path, headers=sign("PUT", node.address, path, "", wish, b"slow"))
+        node.key("status")
+        node.key("rotate", "main")
         bao.process.send_signal(signal.SIGSTOP)
         time.sleep(1)
+        slow.send(b"slow")
         node.fails(UNAVAILABLE, "no answer within")
+        equal(slow.getresponse().status, 503, "a write that a rotation overtook, and that gets no new key")
+        slow.close()
         bao.kill()
         node.use(node.variables)
         node.fails(UNAVAILABLE, "refused")

@@ -97,17 +97,18 @@ struct CopyBody {
 }
 
 impl store::Body for CopyBody {
-    type Error = store::Error;
+    type Error = S3Error;
 
-    async fn next(&mut self) -> Result<Option<Bytes>, store::Error> {
-        let piece = self.bytes.next().await.transpose()?;
+    async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
+        let piece = self.bytes.next().await.transpose();
+        let piece = piece.map_err(|error| of_store(&error))?;
         if let (Some(piece), Some(checksummer)) = (&piece, &mut self.checksummer) {
             checksummer.update(piece);
         }
         Ok(piece)
     }
 
-    fn finish(&mut self, _: [u8; 16]) -> Result<Properties, store::Error> {
+    fn finish(&mut self, _: [u8; 16]) -> Result<Properties, S3Error> {
         let mut properties = std::mem::take(&mut self.properties);
         if let Some(checksummer) = self.checksummer.take() {
             properties.checksums = vec![kept(&ObjectChecksum::whole(checksummer.finish()))];
@@ -163,9 +164,10 @@ fn check_size(size: u64) -> Result<(), S3Error> {
 }
 
 /// Of a copy, both sides are the store's.
-fn of_write(error: WriteError<store::Error>) -> S3Error {
+fn of_write(error: WriteError<S3Error>) -> S3Error {
     match error {
-        WriteError::Store(error) | WriteError::Body(error) => of_store(&error),
+        WriteError::Store(error) => of_store(&error),
+        WriteError::Body(error) => error,
     }
 }
 

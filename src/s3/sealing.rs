@@ -310,9 +310,11 @@ struct With<'a> {
     of_sum: Salt,
     /// What came since the store asked last, if the entity tag is made of that.
     plain: Option<Vec<Bytes>>,
-    /// What its envelope is to be made of anew.
-    renewed: Option<(Kind, OuterKey, [u8; 32])>,
+    renewed: Option<Renewal>,
 }
+
+/// What an envelope is to be made of anew.
+type Renewal = (Kind, OuterKey, [u8; 32]);
 
 impl<'a, B: Body> Sealing<'a, B> {
     /// Of a body of `size` bytes that is an object or one of its parts; `summed` says whether its MD5 is checked in the end.
@@ -362,10 +364,10 @@ impl<'a, B: Body> Sealing<'a, B> {
     }
 }
 
-impl<B: Body> Body for Sealing<'_, B> {
-    type Error = B::Error;
+impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
+    type Error = S3Error;
 
-    async fn next(&mut self) -> Result<Option<Bytes>, B::Error> {
+    async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         let Some(with) = &mut self.with else {
             return self.body.next().await;
         };
@@ -379,7 +381,7 @@ impl<B: Body> Body for Sealing<'_, B> {
                 }
             }
             let Some(piece) = self.body.next().await? else {
-                with.renewed = renewed(self.door, self.at.0, with.lock).await;
+                with.renewed = renewed(self.door, self.at.0, with.lock).await?;
                 return Ok(None);
             };
             if let Some(md5) = &mut with.md5 {
@@ -412,7 +414,7 @@ impl<B: Body> Body for Sealing<'_, B> {
         self.door.veil.hide(place, Etag::Md5(md5))
     }
 
-    fn finish(&mut self, md5: [u8; 16]) -> Result<Properties, B::Error> {
+    fn finish(&mut self, md5: [u8; 16]) -> Result<Properties, S3Error> {
         let Some(with) = &mut self.with else {
             return self.body.finish(md5);
         };
@@ -437,15 +439,19 @@ impl<B: Body> Body for Sealing<'_, B> {
 }
 
 /// A newer bucket key and a salt, if a rotation or a re-wrap began while a body came: that one cannot see this object yet.
-async fn renewed(door: &Door, bucket: BucketId, lock: &Lock) -> Option<(Kind, OuterKey, [u8; 32])> {
-    let (kind, era) = (lock.new.as_ref()?, door.ledger.view().keys.era);
-    let had = kind.key().filter(|had| had.era < era)?;
+/// Without it the write fails: the re-wrap may be over, and have said that nothing needs the old key.
+async fn renewed(door: &Door, bucket: BucketId, lock: &Lock) -> Result<Option<Renewal>, S3Error> {
+    let Some(kind) = &lock.new else {
+        return Ok(None);
+    };
+    let era = door.ledger.view().keys.era;
+    let Some(had) = kind.key().filter(|had| had.era < era) else {
+        return Ok(None);
+    };
     let found = Box::pin(door.keyring.bucket_key(bucket, Some(&had.master), era)).await;
-    let (key, outer) = found
-        .inspect_err(|error| tracing::warn!(%error, "an object keeps its old key"))
-        .ok()?;
+    let (key, outer) = found.map_err(of_kms)?;
     let context = kind.context().map(str::to_owned);
-    Some((Kind::of_server(key, context), outer, **random().ok()?))
+    Ok(Some((Kind::of_server(key, context), outer, **random()?)))
 }
 
 /// The bytes of a range as clients see them.
