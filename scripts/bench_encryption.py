@@ -4,6 +4,7 @@ import argparse
 import os
 import pathlib
 import shutil
+import statistics
 import subprocess
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -33,15 +34,18 @@ def table(bench, results, tls):
         for op in ("put", "get"):
             row, field = (op, size, clients), "mib_per_s" if size > MIB else "ops_per_s"
             plain, sealed = (results.median(row, name, field) for name in NAMES)
+            # Disk and machine change their pace within a run: each round is held against its neighbour in time.
+            pairs = zip(*(results.rows[row][name] for name in NAMES))
+            low, ratio, high = statistics.quantiles([one[field] / other[field] for other, one in pairs], method="inclusive")
             cpu = " / ".join(bench.number(results.median(row, name, "server_cpu_us")) for name in NAMES)
-            word = "errors" if any(results.errors(row, name) for name in NAMES) else bench.verdict(sealed / plain, target, True)
+            word = "errors" if any(results.errors(row, name) for name in NAMES) else bench.verdict(ratio, target, True)
             print(f"| {op.upper()} | {bench.SIZES[size]} | {clients} | {'on' if tls else 'off'} | {bench.number(plain)} | {bench.number(sealed)} | "
-                  f"{sealed / plain:.2f} | ≥ {target} | {word} | {cpu} |", flush=True)
+                  f"{ratio:.2f} | {low:.2f} to {high:.2f} | ≥ {target} | {word} | {cpu} |", flush=True)
 
 
 def main(bench, arguments):
     parser = argparse.ArgumentParser(prog="bench encryption", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=9, help="two at least")
     parser.add_argument("--quick", action="store_true", help="shorter rounds")
     parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench", help="below which the data goes")
@@ -50,7 +54,7 @@ def main(bench, arguments):
     if not options.no_build:
         bench.build(options)
     home = options.dir / "encryption"
-    print("| op | size | clients | TLS | plain | SSE-S3 | ratio | target | | CPU µs/op of both |\n|---|---|---:|---|---:|---:|---:|---:|---|---:|")
+    print("| op | size | clients | TLS | plain | SSE-S3 | ratio | its quartiles | target | | CPU µs/op of both |\n|---|---|---:|---|---:|---:|---:|---|---:|---|---:|")
     for tls in (False, True):
         results = bench.Results()
         servers = {name: bench.Server("sarsen", home / name, port, encryption, tls) for port, (name, encryption) in enumerate(NAMES.items(), 18400)}
