@@ -30,6 +30,19 @@ def blackouts(lab, dice, seconds):
         lab.start(*dice.sample(lab.nodes, len(lab.nodes)))
 
 
+def replacements(lab, dice, seconds):
+    """One node after another dies and comes back with empty drives; none before all is whole again."""
+    lab.healed()
+    for _, node in zip(until(seconds), itertools.cycle(dice.sample(lab.nodes, len(lab.nodes)))):
+        time.sleep(dice.uniform(1, 3))
+        lab.spare(node)
+        node.kill()
+        node.wipe()
+        time.sleep(dice.uniform(0, 4))
+        node.start()
+        print(f"       {node} was whole {lab.healed():.1f} s after it was ready", flush=True)
+
+
 def pauses(lab, dice, seconds):
     """A process stands still, others take its work over, and it goes on as if nothing had been. Each second one leads the
     ledger."""

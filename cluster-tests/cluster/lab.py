@@ -116,7 +116,12 @@ class Node(Door):
     def wipe(self):
         """New disks in the place of all its drives."""
         for drive in self.drives:
-            empty(drive)
+            if os.path.ismount(drive):
+                # Another file: the loop device may hold on to the old one for a while.
+                run(f"umount {drive}; rm {drive}.img")
+                new_disk(drive)
+            else:
+                empty(drive)
 
 
 class Front(Door):
@@ -168,8 +173,7 @@ class Lab:
             undo.callback(shutil.rmtree, self.front.home, ignore_errors=True)
             for drive in self.front.drives if disks else []:
                 undo.callback(subprocess.run, ["umount", "-l", drive], stderr=subprocess.DEVNULL)
-                run(f"truncate -s 640M {drive}.img; mkfs.xfs -qf {drive}.img")
-                mount(drive)
+                new_disk(drive)
             self.arguments = self.name_drives()
             for node in self.nodes:
                 # One node alone has directories, as it always had.
@@ -250,6 +254,11 @@ class Lab:
         for node in self.nodes:
             healed(node)
         return time.monotonic() - began
+
+
+def new_disk(drive):
+    run(f"truncate -s 640M {drive}.img; mkfs.xfs -qf {drive}.img")
+    mount(drive)
 
 
 def loopback(nodes):

@@ -2,6 +2,7 @@
 
 import faults
 from admin_checks import admin
+from damage_checks import fill, verify
 from harness import check, equal, soon
 from load import IMPATIENT, Load
 from plan import needs
@@ -27,6 +28,17 @@ def nothing_is_lost_or_flips_while_nodes_are_killed(lab, plan):
 @check
 def nothing_is_lost_or_flips_when_all_are_killed_at_once(lab, plan):
     trial(lab, plan, faults.blackouts)
+
+
+@check
+@needs(3)
+def nothing_is_lost_or_flips_while_nodes_are_replaced(plan):
+    """The clients write their keys again and again; only healing brings what was stored before to the new disks."""
+    with plan.lab(disks=True) as lab:
+        bucket, want = fill(lab.start().nodes[0], 20)
+        trial(lab, plan, faults.replacements)
+        for node in lab.nodes:
+            verify(node, bucket, want, f"what was stored before, through {node}")
 
 
 @check
