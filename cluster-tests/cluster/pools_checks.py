@@ -4,6 +4,7 @@ import contextlib
 import pathlib
 import tempfile
 
+from deployment_checks import call
 from forming_checks import says
 from harness import check, equal, soon
 from lab import Node, loopback
@@ -108,6 +109,74 @@ def fares(node, pool):
     return order(node, "status").splitlines()[pool]
 
 
+def slots(node, pool):
+    """How many have their home in a pool."""
+    return int(fares(node, pool).split(": ")[1].split()[0])
+
+
+def all_say(nodes, status):
+    """Waits until each node says this of the rebalance."""
+    for node in nodes:
+        soon(f"{node} says {status}", lambda: call(node, "GET", "rebalance/status")["pools"][0]["status"] == status, MOVE_SECONDS)
+
+
+@contextlib.contextmanager
+def open_uploads(node):
+    """Their slots stay on the move, so that an order never comes too late."""
+    s3, bucket = patient(node), node.bucket()
+    uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
+    yield
+    for key, upload in uploads.items():
+        s3.abort_multipart_upload(Bucket=bucket, Key=key, UploadId=upload)
+
+
+@contextlib.contextmanager
+def unnoticed(nodes, seed):
+    """Clients go on through all nodes, no request fails, and what was stored before stays."""
+    bucket = nodes[0].bucket()
+    stored = fill(patient(nodes[1]), bucket, 90)
+    with Load({str(node): patient(node) for node in nodes}, nodes[0].bucket(), seed) as load:
+        yield
+    print(f"       {load.finish()}", flush=True)
+    equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
+    for node in nodes:
+        same(patient(node), bucket, stored, f"through {node}")
+
+
+@check
+@needs(3)
+def a_decommission_is_cancelled_through_another_node(plan):
+    with Pools(3, (2, 3)) as pools, unnoticed(pools.nodes, f"{plan.seed}/cancel"):
+        nodes = pools.nodes
+        part = slots(nodes[0], 0)
+        with open_uploads(nodes[0]):
+            order(nodes[1], "decommission", 0)
+            soon("some slots have left, and some not", lambda: 0 < nodes[2].metric("sarsen_slots_moving") < part, MOVE_SECONDS)
+            equal("being emptied" in fares(nodes[2], 0), True, "before it is cancelled")
+            order(nodes[2], "cancel", 0)
+        all_say(nodes, "Completed")
+        for node in nodes:
+            equal((slots(node, 0), fares(node, 0).endswith("in use")), (part, True), f"the pool through {node}")
+
+
+@check
+@needs(3)
+def a_rebalance_is_stopped_and_started_through_other_nodes(plan):
+    with Pools(3, (2,)) as pools, unnoticed(pools.nodes, f"{plan.seed}/rebalance"):
+        nodes = pools.nodes
+        with open_uploads(nodes[0]):
+            pools.add(nodes, 3)
+            pools.restart(nodes)
+            soon("slots move", lambda: not settled(nodes), MOVE_SECONDS)
+            call(nodes[1], "POST", "rebalance/stop")
+            pools.restart(nodes[1:2])
+            all_say(nodes, "Stopped")
+        order(nodes[2], "rebalance")
+        all_say(nodes, "Completed")
+        for node in nodes:
+            equal(slots(node, 1) > 300, True, fares(node, 1))
+
+
 @check
 @needs(3)
 def more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
@@ -128,7 +197,7 @@ def more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
             nodes[0].kill()
             nodes[0].start()
             soon("the new pool has its part", lambda: "not begun" not in fares(nodes[2], 1) and settled(nodes), MOVE_SECONDS)
-        equal(int(fares(nodes[1], 1).split(": ")[1].split()[0]) > 300, True, fares(nodes[1], 1))
+        equal(slots(nodes[1], 1) > 300, True, fares(nodes[1], 1))
         print(f"       {load.finish()}", flush=True)
         equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
         for node in nodes:
