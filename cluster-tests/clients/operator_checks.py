@@ -15,7 +15,7 @@ from joserfc import jwt
 from joserfc.jwk import OctKey
 from minio.crypto import encrypt
 from repair_checks import PUBLIC, healed
-from watch_checks import Follower, new_keeper
+from watch_checks import Follower, new_keeper, shelved
 
 
 def call(server, method, path, payload=b"", query="", **how):
@@ -153,6 +153,27 @@ def records_of_an_audit_are_a_chain_across_restarts():
             server.start()
         lines = file.read_bytes().splitlines()
         equal([json.loads(line)["previous"] for line in lines], ["", *(blake3(line).hexdigest() for line in lines[:99])], "the chain")
+
+
+@check
+def audits_for_a_file_that_takes_nothing_outlive_restarts():
+    server = Server(drives=1)
+    file, queue = server.home / "audit.log", server.drives[0] / "audit-queues"
+    server.variables = {"SARSEN_AUDIT_FILE": str(file)}
+    with server:
+        file.unlink()
+        file.mkdir()
+        server.signed("GET", "/crashed")
+        soon("the record is on disk", lambda: shelved(queue) == 1)
+        server.kill()
+        server.start().signed("GET", "/stopped")
+        server.stop()
+        server.start()
+        file.rmdir()
+        soon("nothing waits", lambda: not shelved(queue))
+        lines = file.read_bytes().splitlines()
+        equal([(record["requestPath"], record["previous"]) for record in map(json.loads, lines)],
+              [("/crashed", ""), ("/stopped", blake3(lines[0]).hexdigest())], "the chain")
 
 
 @check

@@ -255,6 +255,30 @@ def who_takes_records_slowly_holds_nobody_up_and_has_each_once():
     keeper.shutdown()
 
 
+def shelved(*directories):
+    """How many records wait there, by the names of their files."""
+    return sum(int(file.stem.partition("-")[2]) for directory in directories for file in directory.rglob("*.sealed"))
+
+
+@check
+def audits_wait_sealed_on_a_drive_that_takes_them_and_outlive_a_crash():
+    keeper, endpoint = new_keeper()
+    with Server(variables={"MINIO_AUDIT_WEBHOOK_ENDPOINT": endpoint, "SARSEN_AUDIT_WEBHOOK_RETRY_INTERVAL": "100ms"}) as server:
+        blocked, *queues = (drive / "audit-queues" for drive in server.drives)
+        blocked.touch()
+        paths = [f"/canary-{number:02}" for number in range(20)]
+        for path in paths:
+            server.signed("GET", path)
+        soon("the records are on disk", lambda: shelved(*queues) == len(paths))
+        equal([file for file in server.home.glob("*/audit-queues/*/*") if b"canary" in file.read_bytes()], [], "records in clear")
+        server.kill()
+        server.start()
+        keeper.takes = True
+        soon("nothing waits", lambda: not shelved(*queues))
+        equal(sorted(record["requestPath"] for _, record in keeper.records), paths, "each request once")
+    keeper.shutdown()
+
+
 @check
 def audits_that_wait_on_disk_outlive_a_crash():
     keeper, endpoint = new_keeper()
@@ -264,14 +288,14 @@ def audits_that_wait_on_disk_outlive_a_crash():
     with Server(variables=variables) as server:
         bucket = server.bucket()
         server.client().put_object(Bucket=bucket, Key="before", Body=b"x")
-        soon("the record is on disk", lambda: any('"before"' in file.read_text() for file in queue.rglob("*.json")))
+        soon("the record is on disk", lambda: shelved(queue) == 2)
         server.kill()
         server.start()
         server.client().put_object(Bucket=bucket, Key="after", Body=b"x")
         equal(keeper.records, [], "what is taken by nobody")
         keeper.takes = True
         soon("both are taken", lambda: {"before", "after"} <= {record["api"].get("object") for _, record in keeper.records})
-        soon("nothing waits", lambda: not list(queue.rglob("*.json")))
+        soon("nothing waits", lambda: not shelved(queue))
     keeper.shutdown()
     shutil.rmtree(queue)
 

@@ -30,3 +30,6 @@ pub use register::{Register, Space};
 pub use suite::{Subject, conformance};
 #[cfg(any(test, feature = "twin"))]
 pub use twin::{Fault, Twin};
+
+/// A directory on a drive that is its node's: no drive reads it, and none is foreign because of it.
+pub const AUDIT_QUEUES: &str = "audit-queues";

@@ -235,7 +235,7 @@ fn sources(
     let told = Arc::new(Told {
         ears: Ears::new(),
         failed_sign_ins: FailedSignIns::default(),
-        audit: Audit::new(scene.clone(), &config.webhooks, &journal)?,
+        audit: Audit::new(scene.clone(), config, begun, &journal)?,
     });
     let steps = steps::tap(&begun.formed, &begun.store, &begun.ledger);
     Ok(Sources::new(scene, told, journal, steps))

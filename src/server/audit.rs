@@ -1,15 +1,19 @@
 //! A record of every request, for those who keep what was done.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drive::AUDIT_QUEUES;
 use futures_util::future::join_all;
 
-use crate::config::Webhooks;
+use crate::begun::Begun;
+use crate::config::{Config, Webhooks};
 use crate::ears::{Ear, Heard};
 use crate::journal::{Journal, Line};
-use crate::outbox::{Outbox, OutboxFacts, Outboxes};
+use crate::outbox::{Outbox, OutboxFacts, Outboxes, Shelf};
+use crate::this_node::online;
 use crate::witness::{Exchange, Scene};
 
 /// How long the end of a server may wait for them to take the last records.
@@ -25,16 +29,23 @@ pub(crate) struct Audit {
 
 impl Audit {
     /// Fails if one of them cannot be told.
-    pub(crate) fn new(scene: Scene, webhooks: &Webhooks, journal: &Journal) -> io::Result<Self> {
+    pub(crate) fn new(
+        scene: Scene,
+        config: &Config,
+        begun: &Begun,
+        journal: &Journal,
+    ) -> io::Result<Self> {
+        let (webhooks, shelf) = (&config.webhooks, shelf(config, begun));
         let file = webhooks.audit_file.as_deref();
         let file = file
-            .map(|path| Outbox::to_file("audit_file", path).map(Arc::new))
+            .map(|path| Outbox::to_file("audit_file", path, &shelf).map(Arc::new))
             .transpose()?;
         let audit = Self {
             scene,
             file,
-            requests: Outboxes::default(),
-            log: Arc::default(),
+            // The log tells of drives that fail, and so does not wait on them.
+            log: Arc::new(Outboxes::new(shelf.at(Vec::new()))),
+            requests: Outboxes::new(shelf),
         };
         audit.tune(webhooks)?;
         tokio::spawn(publish(
@@ -76,6 +87,20 @@ impl Audit {
     pub(crate) fn facts(&self) -> Vec<OutboxFacts> {
         self.keepers().iter().map(|outbox| outbox.facts()).collect()
     }
+}
+
+/// Where records of requests wait: in the directory for state, else on a drive of this node that is online.
+fn shelf(config: &Config, begun: &Begun) -> Shelf {
+    let (state, formed) = (config.state_dir.clone(), Arc::clone(&begun.formed));
+    let places = move || -> Vec<PathBuf> {
+        let drives = formed.own().filter(|seat| online(seat));
+        let roots = state
+            .as_deref()
+            .into_iter()
+            .chain(drives.map(|seat| seat.path()));
+        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
+    };
+    Shelf::new(begun.ledger.keyring_root(), Arc::new(places))
 }
 
 /// Tells every line of the log.

@@ -1,7 +1,7 @@
 //! Records on their way to somebody who takes them by HTTP, or to a file.
 //!
-//! Whoever makes a record never waits. While nobody takes them, they wait in memory, or on disk if there is a directory for them: then
-//! neither a restart nor a power cut loses what was written. What is more than may wait is lost, and counted.
+//! Whoever makes a record never waits. Records go to disk and are sent from there, so that neither a restart nor a power cut loses
+//! what was written. What no disk takes waits in memory. What is more than may wait is lost, and counted.
 
 mod file;
 mod outboxes;
@@ -15,8 +15,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join;
-use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -25,7 +23,8 @@ use tokio::time::{Instant, sleep};
 use crate::config::Webhook;
 pub(crate) use outboxes::Outboxes;
 use postman::Postman;
-use shelf::Shelf;
+pub(crate) use shelf::Shelf;
+use shelf::Shelved;
 
 /// How many bytes of records may wait in memory, and on disk: somebody may send requests with long heads to have it filled.
 const MEMORY_MAX: u64 = 64 << 20;
@@ -36,6 +35,8 @@ const FILE_QUEUE_MAX: u64 = 100_000;
 const SENT_AT_ONCE: usize = 8;
 /// Records that are written with one sync, at most.
 const BATCH_MAX: usize = 1000;
+/// How long records gather after fewer than that: objects need the syncs of the same disk.
+const GATHER_FOR: Duration = Duration::from_millis(50);
 /// How often it is looked whether the last records are safe.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -70,48 +71,86 @@ pub(crate) struct OutboxFacts {
     pub(crate) waiting: u64,
 }
 
+/// Who takes records.
+enum Target {
+    Webhook(Arc<Postman>),
+    /// With the line that was its last at the start.
+    File(Arc<Path>, Option<Bytes>),
+}
+
+/// Records that came in together, where they wait.
+enum Batch {
+    Disk(Shelved),
+    Memory(Vec<Bytes>),
+}
+
 impl Outbox {
-    /// Sends what comes in from now on, and what waits on disk.
-    fn open(webhook: &Webhook, postman: Arc<Postman>) -> io::Result<Self> {
-        let (queue, records) = mpsc::unbounded_channel();
-        let count = Arc::<Count>::default();
-        match &webhook.queue_dir {
-            None => drop(tokio::spawn(by_memory(
-                records,
-                postman,
-                Arc::clone(&count),
-            ))),
-            Some(directory) => {
-                let shelf = Shelf::open(directory.join(&webhook.name))?;
-                let (waiting, len) = shelf.size();
-                count.waiting.store(waiting, Ordering::Relaxed);
-                count.disk.store(len, Ordering::Relaxed);
-                tokio::spawn(by_disk(records, shelf, postman, Arc::clone(&count)));
-            }
+    /// Sends what waits on disk, and what comes in from now on.
+    fn to_webhook(webhook: &Webhook, postman: Arc<Postman>, usual: &Shelf) -> io::Result<Self> {
+        let (name, mut shelf) = (&webhook.name, usual.clone());
+        if let Some(directory) = &webhook.queue_dir {
+            std::fs::create_dir_all(directory.join(name))?;
+            shelf = usual.at(vec![directory.clone()]);
         }
-        Ok(Self {
-            name: webhook.name.clone(),
-            queue,
-            waiting_max: AtomicU64::new(webhook.queue_size as u64),
-            last: Mutex::default(),
-            count,
-        })
+        let (target, waiting_max) = (Target::Webhook(postman), webhook.queue_size as u64);
+        Ok(Self::open(
+            name,
+            target,
+            &shelf,
+            shelf.left(name),
+            waiting_max,
+        ))
     }
 
-    /// Appends what comes in from now on to a file. Fails if that cannot be written now.
-    pub(crate) fn to_file(name: &str, path: &Path) -> io::Result<Self> {
-        let named = |error| io::Error::other(format!("{name} {}: {error}", path.display()));
-        file::append(path, b"").map_err(named)?;
+    /// Appends the same to a file. Fails if that cannot be written now, unless records wait for it: then it is down, and not mistyped.
+    pub(crate) fn to_file(name: &str, path: &Path, shelf: &Shelf) -> io::Result<Self> {
+        let left = shelf.left(name);
+        if left.is_empty() {
+            let named = |error| io::Error::other(format!("{name} {}: {error}", path.display()));
+            file::append(path, b"").map_err(named)?;
+        }
+        let written = file::last_line(path).map(Bytes::from);
+        let last = left.last().and_then(|file| shelf.last_record(file));
+        let last = last.or_else(|| written.clone());
+        let target = Target::File(path.into(), written);
+        let outbox = Self::open(name, target, shelf, left, FILE_QUEUE_MAX);
+        *outbox.last.lock() = last.map(|line| blake3::hash(&line));
+        Ok(outbox)
+    }
+
+    fn open(
+        name: &str,
+        target: Target,
+        shelf: &Shelf,
+        left: Vec<Shelved>,
+        waiting_max: u64,
+    ) -> Self {
         let (queue, records) = mpsc::unbounded_channel();
+        let (shelved, batches) = mpsc::unbounded_channel();
         let count = Arc::<Count>::default();
-        tokio::spawn(file::keep(records, path.into(), Arc::clone(&count)));
-        Ok(Self {
+        let first = (name.to_owned(), Shelved::number_behind(&left));
+        for file in left {
+            count.waiting.fetch_add(file.count, Ordering::Relaxed);
+            count.disk.fetch_add(file.len, Ordering::Relaxed);
+            shelved
+                .send(Batch::Disk(file))
+                .expect("its other end is here");
+        }
+        tokio::spawn(shelve(
+            records,
+            shelved,
+            shelf.clone(),
+            first,
+            Arc::clone(&count),
+        ));
+        tokio::spawn(send(batches, shelf.clone(), target, Arc::clone(&count)));
+        Self {
             name: name.to_owned(),
             queue,
-            waiting_max: AtomicU64::new(FILE_QUEUE_MAX),
-            last: Mutex::new(file::last_line(path).map(|line| blake3::hash(&line))),
+            waiting_max: AtomicU64::new(waiting_max),
+            last: Mutex::default(),
             count,
-        })
+        }
     }
 
     /// Takes a record, if there is room for it.
@@ -143,10 +182,10 @@ impl Outbox {
         self.count.lost.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Waits until all records are sent or on disk, but not for longer than this.
+    /// Waits until all records are sent, but not for longer than this.
     pub(crate) async fn rest(&self, within: Duration) {
         let end = Instant::now() + within;
-        while self.count.memory.load(Ordering::Relaxed) > 0 && Instant::now() < end {
+        while self.count.waiting.load(Ordering::Relaxed) > 0 && Instant::now() < end {
             sleep(LOOK_EVERY).await;
         }
     }
@@ -162,64 +201,103 @@ impl Outbox {
     }
 }
 
-/// Sends records from where they came in.
-async fn by_memory(
-    records: mpsc::UnboundedReceiver<Bytes>,
-    postman: Arc<Postman>,
+/// Writes records to disk as they come, under this name and from this number on, and hands them on.
+async fn shelve(
+    mut coming: mpsc::UnboundedReceiver<Bytes>,
+    shelved: mpsc::UnboundedSender<Batch>,
+    shelf: Shelf,
+    (name, mut number): (String, u64),
     count: Arc<Count>,
 ) {
-    let (postman, count) = (&postman, &count);
-    let next =
-        async |mut records: mpsc::UnboundedReceiver<Bytes>| Some((records.recv().await?, records));
-    let records = stream::unfold(records, next);
-    let sent = records.for_each_concurrent(SENT_AT_ONCE, async |record| {
-        let is_taken = postman.deliver(&record).await;
-        count
-            .memory
-            .fetch_sub(record.len() as u64, Ordering::Relaxed);
-        count.waiting.fetch_sub(1, Ordering::Relaxed);
-        count
-            .lost
-            .fetch_add(u64::from(!is_taken), Ordering::Relaxed);
-    });
-    sent.await;
+    let mut has_failed = false;
+    loop {
+        let mut records = Vec::new();
+        let many = coming.recv_many(&mut records, BATCH_MAX).await;
+        if many == 0 {
+            return;
+        }
+        let added = shelf.add(&name, number, &records).await;
+        // Only once: the log may be what waits here.
+        if !has_failed && let Err(error) = &added {
+            tracing::error!(%error, %name, "no disk takes records, and they wait in memory");
+        }
+        has_failed = added.is_err();
+        number += 1;
+        let batch = match added {
+            Ok(Some(file)) => {
+                count.disk.fetch_add(file.len, Ordering::Relaxed);
+                count.memory.fetch_sub(len_of(&records), Ordering::Relaxed);
+                Batch::Disk(file)
+            }
+            _ => Batch::Memory(records),
+        };
+        if shelved.send(batch).is_err() {
+            return;
+        }
+        if many < BATCH_MAX {
+            sleep(GATHER_FOR).await;
+        }
+    }
 }
 
-/// Writes records to disk, and sends them from there: what was sent when the process ends is sent again.
-async fn by_disk(
-    mut records: mpsc::UnboundedReceiver<Bytes>,
+/// Sends records from where they wait: what is being sent when the process ends is sent again.
+async fn send(
+    mut waiting: mpsc::UnboundedReceiver<Batch>,
     shelf: Shelf,
-    postman: Arc<Postman>,
+    target: Target,
     count: Arc<Count>,
 ) {
-    let write = async {
-        let mut batch = Vec::new();
-        while records.recv_many(&mut batch, BATCH_MAX).await > 0 {
-            let many = batch.len() as u64;
-            let len: u64 = batch.iter().map(|record| record.len() as u64).sum();
-            // Before anybody can take them away again. Each has an end of its line there.
-            count.disk.fetch_add(len + many, Ordering::Relaxed);
-            if let Err(error) = shelf.add(std::mem::take(&mut batch)).await {
-                tracing::error!(%error, many, "records cannot be written, and are lost");
-                count.disk.fetch_sub(len + many, Ordering::Relaxed);
-                count.waiting.fetch_sub(many, Ordering::Relaxed);
-                count.lost.fetch_add(many, Ordering::Relaxed);
+    let mut batches = Vec::new();
+    while waiting.recv_many(&mut batches, SENT_AT_ONCE).await > 0 {
+        let (mut records, mut files) = (Vec::<Bytes>::new(), Vec::<Shelved>::new());
+        let (mut many, mut memory, mut disk) = (0_u64, 0_u64, 0_u64);
+        for batch in std::mem::take(&mut batches) {
+            match batch {
+                Batch::Memory(held) => {
+                    many += held.len() as u64;
+                    memory += len_of(&held);
+                    records.extend(held);
+                }
+                Batch::Disk(file) => {
+                    many += file.count;
+                    disk += file.len;
+                    let read = shelf.read(&file).await;
+                    match read {
+                        Ok(read) => {
+                            records.extend(read);
+                            files.push(file);
+                        }
+                        Err(error) => {
+                            tracing::error!(%error, ?file, "records cannot be read, and are left for the next start")
+                        }
+                    }
+                }
             }
-            count.memory.fetch_sub(len, Ordering::Relaxed);
         }
-    };
-    let send = async {
-        loop {
-            let (file, records) = shelf.oldest().await;
-            let sent = stream::iter(records).map(async |record| postman.deliver(&record).await);
-            let sent: Vec<bool> = sent.buffered(SENT_AT_ONCE).collect().await;
-            let taken = sent.into_iter().filter(|is_taken| *is_taken).count() as u64;
-            shelf.remove(file).await;
-            let lost = file.count.saturating_sub(taken);
-            count.lost.fetch_add(lost, Ordering::Relaxed);
-            count.waiting.fetch_sub(file.count, Ordering::Relaxed);
-            count.disk.fetch_sub(file.len, Ordering::Relaxed);
+        let taken = match &target {
+            Target::Webhook(postman) => postman.deliver_all(records).await,
+            Target::File(path, written) => {
+                file::keep(path, &records, written.as_ref()).await;
+                records.len()
+            }
+        };
+        for file in files {
+            file.remove().await;
         }
-    };
-    join(write, send).await;
+        let lost = many.saturating_sub(taken as u64);
+        count.lost.fetch_add(lost, Ordering::Relaxed);
+        count.memory.fetch_sub(memory, Ordering::Relaxed);
+        count.disk.fetch_sub(disk, Ordering::Relaxed);
+        count.waiting.fetch_sub(many, Ordering::Relaxed);
+    }
+}
+
+fn len_of(records: &[Bytes]) -> u64 {
+    records.iter().map(|record| record.len() as u64).sum()
+}
+
+/// A line for each.
+fn lines(records: &[Bytes]) -> Vec<u8> {
+    let lines = records.iter().flat_map(|record| [&record[..], b"\n"]);
+    lines.collect::<Vec<_>>().concat()
 }

@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use super::entries;
 use super::identity::{self, Formatted};
 use super::note::is_note;
+use crate::AUDIT_QUEUES;
 
 /// The directories of a drive.
 pub(super) const INDEX: &str = "index";
@@ -166,7 +167,7 @@ fn examine_unnamed(root: &OwnedFd, mounted: bool) -> Result<Found, Errno> {
         .all(|ours| names.iter().any(|name| name == ours));
     for entry in names {
         let bare = match entry.as_str() {
-            "lost+found" | IDENTITY_NEW => true,
+            "lost+found" | AUDIT_QUEUES | IDENTITY_NEW => true,
             note if is_note(note) => true,
             INDEX => holds_only(root, INDEX, |_, _| false)?,
             SHARDS => holds_only(root, SHARDS, |shards, name| is_bare(shards, name, 2))?,

@@ -41,7 +41,7 @@ pub struct Webhook {
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// How many records may wait.
     pub queue_size: usize,
-    /// The directory in which they wait, if not in memory.
+    /// The directory in which they wait, if not in the usual place.
     pub queue_dir: Option<PathBuf>,
     /// How often a record is sent again that is not taken. Without it: until it is.
     pub retries_max: Option<u32>,
@@ -104,11 +104,7 @@ fn webhook(settings: &Settings<'_>, family: &str, target: &str) -> Result<Option
     };
     let queue_size = count("QUEUE_SIZE")?.and_then(|size| usize::try_from(size).ok());
     let queue_dir = value("QUEUE_DIR").map(|setting| PathBuf::from(setting.value));
-    let state_dir = settings
-        .value("STATE_DIR")
-        .filter(|_| family == "AUDIT_WEBHOOK");
-    let queue_dir = queue_dir.or_else(|| Some(PathBuf::from(state_dir?.value).join("queues")));
-    let usual = if queue_dir.is_some() {
+    let usual = if queue_dir.is_some() || family == "AUDIT_WEBHOOK" {
         ON_DISK
     } else {
         IN_MEMORY
@@ -161,7 +157,7 @@ mod tests {
         let two = two.unwrap();
         let names: Vec<&str> = two.iter().map(|hook| hook.name.as_str()).collect();
         assert_eq!(names, ["audit_webhook", "audit_webhook_A"]);
-        assert_eq!((two[0].queue_size, two[1].queue_size), (IN_MEMORY, 7));
+        assert_eq!((two[0].queue_size, two[1].queue_size), (ON_DISK, 7));
         assert!(two[0].queue_dir.is_none() && two[1].queue_dir.is_some());
         assert!(two[0].token.is_none() && two[1].token.is_some());
         assert!(!format!("{two:?}").contains("canary"));

@@ -5,15 +5,13 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{BATCH_MAX, Count};
+use super::lines;
 
 /// The pause before a file is tried again that takes nothing.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -33,33 +31,20 @@ pub(super) fn last_line(path: &Path) -> Option<Vec<u8>> {
         .map(<[u8]>::to_vec)
 }
 
-/// Appends records as they come. While that fails, they wait.
-pub(super) async fn keep(
-    mut records: mpsc::UnboundedReceiver<Bytes>,
-    path: Arc<Path>,
-    count: Arc<Count>,
-) {
-    let mut batch = Vec::new();
-    while records.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        let lines = batch.iter().flat_map(|record| [&record[..], b"\n"]);
-        let lines = Bytes::from(lines.collect::<Vec<_>>().concat());
-        for attempt in 0_u64.. {
-            let (to, lines) = (Arc::clone(&path), lines.clone());
-            let written = spawn_blocking(move || append(&to, &lines)).await;
-            let Err(error) = written.map_err(io::Error::from).flatten() else {
-                break;
-            };
-            if attempt == 0 {
-                tracing::error!(%error, ?path, "records cannot be written, and wait");
-            }
-            sleep(RETRY_PAUSE).await;
+/// Appends records, however long that fails. Those up to `written` are there already, by a process that crashed.
+pub(super) async fn keep(path: &Arc<Path>, records: &[Bytes], written: Option<&Bytes>) {
+    let known = records.iter().position(|record| Some(record) == written);
+    let text = Bytes::from(lines(&records[known.map_or(0, |at| at + 1)..]));
+    for attempt in 0_u64.. {
+        let (to, text) = (Arc::clone(path), text.clone());
+        let appended = spawn_blocking(move || append(&to, &text)).await;
+        let Err(error) = appended.map_err(io::Error::from).flatten() else {
+            break;
+        };
+        if attempt == 0 {
+            tracing::error!(%error, ?path, "records cannot be written, and wait");
         }
-        let many = batch.len() as u64;
-        count
-            .memory
-            .fetch_sub(lines.len() as u64 - many, Ordering::Relaxed);
-        count.waiting.fetch_sub(many, Ordering::Relaxed);
-        batch.clear();
+        sleep(RETRY_PAUSE).await;
     }
 }
 

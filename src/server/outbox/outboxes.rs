@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::Outbox;
 use super::postman::{Postman, Route};
+use super::{Outbox, Shelf};
 use crate::config::Webhook;
 
 /// What tells one outbox from another: its name, and where its records wait.
@@ -18,13 +18,22 @@ type Name = (String, Option<PathBuf>);
 type Opened = (Arc<Outbox>, Arc<Postman>);
 
 /// One that is named no more takes no new records, and delivers those that wait.
-#[derive(Default)]
 pub(crate) struct Outboxes {
+    /// For those that name no directory.
+    shelf: Shelf,
     opened: Mutex<BTreeMap<Name, Opened>>,
     named: RwLock<Vec<Arc<Outbox>>>,
 }
 
 impl Outboxes {
+    pub(crate) fn new(shelf: Shelf) -> Self {
+        Self {
+            shelf,
+            opened: Mutex::default(),
+            named: RwLock::default(),
+        }
+    }
+
     /// Those that take records now.
     pub(crate) fn now(&self) -> Vec<Arc<Outbox>> {
         self.named.read().clone()
@@ -62,7 +71,8 @@ impl Outboxes {
             }
             Entry::Vacant(new) => {
                 let postman = Arc::new(Postman::new(route));
-                let outbox = Arc::new(Outbox::open(webhook, Arc::clone(&postman))?);
+                let outbox = Outbox::to_webhook(webhook, Arc::clone(&postman), &self.shelf)?;
+                let outbox = Arc::new(outbox);
                 new.insert((Arc::clone(&outbox), postman));
                 Ok(outbox)
             }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
@@ -18,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tower::util::{ServiceFn, service_fn};
 
+use super::SENT_AT_ONCE;
 use crate::config::Webhook;
 use crate::tls::{client_config, client_config_with};
 
@@ -106,8 +108,15 @@ impl Postman {
         *self.route.write() = Arc::new(route);
     }
 
+    /// Sends records, several at a time. Says how many were taken.
+    pub(super) async fn deliver_all(&self, records: Vec<Bytes>) -> usize {
+        let sent = stream::iter(records).map(|record| self.deliver(record));
+        let sent: Vec<bool> = sent.buffer_unordered(SENT_AT_ONCE).collect().await;
+        sent.into_iter().filter(|is_taken| *is_taken).count()
+    }
+
     /// Sends a record until it is taken, or as often as it may be sent. Says whether it was taken.
-    pub(super) async fn deliver(&self, record: &Bytes) -> bool {
+    async fn deliver(&self, record: Bytes) -> bool {
         let mut retries = 0;
         loop {
             let route = Arc::clone(&self.route.read());
