@@ -94,7 +94,13 @@ impl Error {
     /// Whether the same request may well succeed in a moment.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
-            Self::Refused(refusal) => matches!(refusal.status, 500 | 502 | 503 | 504),
+            Self::Refused(refusal) => {
+                // AWS may say the first two of a copy or a completion that it began to answer with 200.
+                matches!(
+                    refusal.code.as_str(),
+                    "InternalError" | "SlowDown" | "RequestTimeout"
+                ) || matches!(refusal.status, 500 | 502 | 503 | 504)
+            }
             Self::Unreachable { .. } => true,
             _ => false,
         }
@@ -199,6 +205,7 @@ mod tests {
         ] {
             assert_eq!(refusal("X", status).may_pass(), again, "{status}");
         }
+        assert!(refusal("InternalError", 200).may_pass());
         assert!(refusal("NoSuchKey", 404).is_absent());
         assert!(!refusal("AccessDenied", 403).is_absent());
     }

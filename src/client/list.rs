@@ -197,7 +197,8 @@ impl Pages {
         if self.depth == Depth::Folder {
             ask = ask.query("delimiter", "/");
         }
-        for (name, value) in &from {
+        // A page that ends with a folder names no version, and AWS refuses a marker that is empty.
+        for (name, value) in from.iter().filter(|(_, value)| !value.is_empty()) {
             ask = ask.query(name, value);
         }
         let document = self.server.ask(&ask).await?.document(root)?;

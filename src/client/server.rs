@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
 use bytes::{Bytes, BytesMut};
-use http::header::{AUTHORIZATION, HOST, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Method, Request, Response, Uri};
 use http_body_util::BodyExt;
@@ -145,8 +145,20 @@ impl Server {
     /// The URL of something, by which anybody finds it who may.
     pub(crate) fn url_of(&self, bucket: &str, key: &str) -> String {
         let ask = Ask::new(Method::GET, bucket, key);
-        let (authority, path) = self.address(&ask, REGION);
+        let (authority, path) = self.address(&ask, &self.region(bucket));
         format!("{}://{authority}{path}", self.scheme)
+    }
+
+    /// The region of a bucket that is to be made. Of AWS, the host of that region is asked from now on.
+    pub(crate) fn locate(&self, bucket: &str, wished: Option<&str>) -> String {
+        let named = self.named_region();
+        let region = wished.or(named).unwrap_or(REGION).to_owned();
+        if named.is_some() {
+            self.regions
+                .lock()
+                .insert(bucket.to_owned(), region.clone());
+        }
+        region
     }
 
     /// A link for whoever has it, for this long. `query` has more parameters, encoded.
@@ -161,6 +173,10 @@ impl Server {
             })?;
         let region = self.region(&ask.bucket);
         let (authority, path) = self.address(ask, &region);
+        let ask = match self.token.as_ref().and_then(|token| token.to_str().ok()) {
+            Some(token) => ask.clone().query("X-Amz-Security-Token", token),
+            None => ask.clone(),
+        };
         let query = self.sign_with(&region, |signer| {
             let parts = (path.as_str(), ask.query.as_str());
             signer.presign(&ask.method, parts, &authority, lifetime.as_secs(), now())
@@ -325,6 +341,10 @@ impl Server {
             USER_AGENT,
             HeaderValue::from_static(concat!("sarsen/", env!("CARGO_PKG_VERSION"))),
         );
+        if ask.body.is_empty() && matches!(ask.method, Method::PUT | Method::POST) {
+            // hyper would leave it out, and AWS answer 411.
+            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
         let mut target = format!("{}://{authority}{path}", self.scheme);
         if !ask.query.is_empty() {
             target.push('?');
@@ -355,6 +375,8 @@ impl Server {
         let mut authority = self.authority.to_string();
         if authority == "s3.amazonaws.com" && region != REGION {
             authority = format!("s3.{region}.{AWS}");
+        } else if let Some(named) = self.named_region() {
+            authority = authority.replacen(named, region, 1);
         }
         // No certificate fits the host of a bucket with dots.
         let by_host = self.by_host && !ask.bucket.is_empty() && !ask.bucket.contains('.');
@@ -368,7 +390,16 @@ impl Server {
     fn region(&self, bucket: &str) -> String {
         let regions = self.regions.lock();
         let region = regions.get(bucket).or_else(|| regions.get(""));
-        region.cloned().unwrap_or_else(|| REGION.to_owned())
+        let region = region.map(String::as_str).or_else(|| self.named_region());
+        region.unwrap_or(REGION).to_owned()
+    }
+
+    /// The region in the name of a host of AWS, which serves no buckets of others.
+    fn named_region(&self) -> Option<&str> {
+        let host = self.authority.host().trim_end_matches(".cn");
+        let name = host.strip_suffix(AWS)?.strip_suffix('.')?;
+        let name = name.strip_prefix("s3.")?.trim_start_matches("dualstack.");
+        (!name.contains('.')).then_some(name)
     }
 
     /// What a request is about, for people.
@@ -466,6 +497,27 @@ mod tests {
             let told = server(url, "auto").err().unwrap().to_string();
             assert!(told.contains("alias set a URL"), "{url}: {told}");
         }
+    }
+
+    #[test]
+    fn a_bucket_of_aws_is_at_the_host_of_its_region() {
+        let aws = server("https://s3.eu-west-1.amazonaws.com", "auto")
+            .ok()
+            .unwrap();
+        assert_eq!(aws.region("b"), "eu-west-1");
+        assert_eq!(aws.locate("b", None), "eu-west-1");
+        aws.locate("c", Some("us-west-2"));
+        assert_eq!(
+            aws.url_of("c", "k"),
+            "https://c.s3.us-west-2.amazonaws.com/k"
+        );
+    }
+
+    #[test]
+    fn an_empty_put_says_its_length() {
+        let server = server("http://h:1", "auto").ok().unwrap();
+        let request = server.request(&Ask::new(Method::PUT, "b", "k"), REGION);
+        assert_eq!(request.unwrap().headers()[CONTENT_LENGTH], "0");
     }
 
     #[test]

@@ -21,8 +21,8 @@ pub(crate) struct Mb {
     #[arg(short = 'p', long)]
     ignore_existing: bool,
     /// Where, for servers that have regions.
-    #[arg(long, default_value = "us-east-1")]
-    region: String,
+    #[arg(long)]
+    region: Option<String>,
     /// Objects can be locked against removal.
     #[arg(short = 'l', long, alias = "with-locks")]
     with_lock: bool,
@@ -37,16 +37,17 @@ pub(crate) struct Mb {
 impl Mb {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         for path in &self.paths {
-            match session.place(path) {
+            let region = match session.place(path) {
                 // Else it is an alias that is missing, and no directory that is wanted.
                 Place::Local(path)
                     if path.is_absolute() || path.starts_with(".") || path.starts_with("..") =>
                 {
-                    fs::create_dir_all(&path).map_err(Error::file(&path))?
+                    fs::create_dir_all(&path).map_err(Error::file(&path))?;
+                    String::new()
                 }
                 _ => self.make(session, path).await?,
-            }
-            let record = json!({ "bucket": path, "region": self.region });
+            };
+            let record = json!({ "bucket": path, "region": region });
             session
                 .say
                 .tell(record, format!("Bucket created successfully `{path}`."))?;
@@ -54,14 +55,16 @@ impl Mb {
         Ok(())
     }
 
-    async fn make(&self, session: &Session, path: &str) -> Result<(), Error> {
+    /// Says in which region.
+    async fn make(&self, session: &Session, path: &str) -> Result<String, Error> {
         let (server, at) = session.in_bucket(path)?;
         if !at.key.is_empty() {
             return Err(Error::Usage(format!(
                 "`{at}` is more than a bucket, and folders need not be made"
             )));
         }
-        let mut ask = buckets::make(&at.bucket, &self.region);
+        let region = server.locate(&at.bucket, self.region.as_deref());
+        let mut ask = buckets::make(&at.bucket, &region);
         if self.with_lock {
             ask = ask.header(
                 "x-amz-bucket-object-lock-enabled",
@@ -75,9 +78,9 @@ impl Mb {
         if self.with_versioning {
             let document = versioning_configuration(Some(Versioning::Enabled));
             let ask = Ask::new(Method::PUT, &at.bucket, "").query("versioning", "");
-            server.ask(&ask.body(document)).await?;
+            server.ask(&ask.body(document).summed()).await?;
         }
-        Ok(())
+        Ok(region)
     }
 }
 

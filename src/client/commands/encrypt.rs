@@ -60,7 +60,7 @@ impl Word {
         let asks = method == Method::GET;
         let ask = Ask::new(method, &at.bucket, "").query("encryption", "");
         let ask = match &wished {
-            Some(wished) => ask.body(encryption_configuration(wished)),
+            Some(wished) => ask.body(encryption_configuration(wished)).summed(),
             None => ask,
         };
         let answered = match server.ask(&ask).await {

@@ -47,8 +47,8 @@ pub(crate) struct Mirror {
     #[arg(long, value_name = "CLASS")]
     exclude_storageclass: Vec<String>,
     /// Where new buckets are made, for servers that have regions.
-    #[arg(long, default_value = "us-east-1")]
-    region: String,
+    #[arg(long)]
+    region: Option<String>,
     #[command(flatten)]
     age: Age,
     #[command(flatten)]
@@ -200,9 +200,8 @@ impl Mirror {
             _ => return session.list(target, Depth::Everything).map(Some),
         }
         if !self.dry_run {
-            server
-                .ask(&buckets::make(&remote.bucket, &self.region))
-                .await?;
+            let region = server.locate(&remote.bucket, self.region.as_deref());
+            server.ask(&buckets::make(&remote.bucket, &region)).await?;
         }
         Ok(None)
     }

@@ -40,7 +40,7 @@ impl Word {
         if wanted.is_some() {
             let ask = Ask::new(Method::PUT, &at.bucket, "").query("versioning", "");
             server
-                .ask(&ask.body(versioning_configuration(wanted)))
+                .ask(&ask.body(versioning_configuration(wanted)).summed())
                 .await?;
         }
         let status = state(&server, &at.bucket).await?;
