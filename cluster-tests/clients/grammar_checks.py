@@ -177,6 +177,9 @@ def mc_scripts_bring_their_keys():
             mc("pipe", flag, "s/bucket/k", given=b"x")
             equal(mc.records("stat", "s/bucket/k")[0]["metadata"]["X-Amz-Server-Side-Encryption"], want, flag)
         mc.refused("is no alias", "pipe", "--enc-s3=z/bucket", "s/bucket/k")
+        mc.refused("`s/bukcet` of an --enc flag fits neither", "pipe", "--enc-s3=s/bukcet", "s/bucket/k")
+        mc.refused("fits neither", "cp", "--enc-s3=s/buckets", "s/bucket/k", "s/bucket")
+        mc("cp", "--enc-s3=s/bucket/below/k", "s/bucket/k", "s/bucket/below/")
 
 
 def restart(server):

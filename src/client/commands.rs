@@ -177,6 +177,7 @@ impl Command {
         for prefix in session.transit.ciphers.prefixes() {
             // A mistyped alias would leave objects without their encryption.
             session.remote(prefix)?;
+            self.needs_path_for(prefix)?;
         }
         let session = Arc::new(session);
         match self {
@@ -219,6 +220,28 @@ impl Command {
                 session.say.line(String::from_utf8_lossy(&script))
             }
         }
+    }
+
+    /// Fails if nothing that is copied can begin so. Who only reads is told by the server if a key is missing.
+    fn needs_path_for(&self, prefix: &str) -> Result<(), Error> {
+        let fits = |path: &String| {
+            let folder = format!("{}/", path.trim_end_matches('/'));
+            path.starts_with(prefix) || prefix.starts_with(folder.as_str())
+        };
+        let is_used = match self {
+            Self::Cp(cp) | Self::Mv(cp) => cp.paths.iter().any(fits),
+            Self::Mirror(mirror) => fits(&mirror.source) || fits(&mirror.target),
+            Self::Pipe(pipe) => pipe.path.starts_with(prefix),
+            _ => true,
+        };
+        if is_used {
+            return Ok(());
+        }
+        // What follows may be a key.
+        let shown = prefix.split('=').next().unwrap_or_default();
+        Err(Error::Usage(format!(
+            "`{shown}` of an --enc flag fits neither source nor target: correct it, or leave it out"
+        )))
     }
 
     fn ciphers(&self) -> Result<Ciphers, Error> {

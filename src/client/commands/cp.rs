@@ -111,7 +111,7 @@ pub(crate) struct Cp {
     _md5: bool,
     /// Sources, and last the target: ALIAS/BUCKET/KEY or files.
     #[arg(value_name = "PATH", num_args = 2.., required = true)]
-    paths: Vec<String>,
+    pub(super) paths: Vec<String>,
 }
 
 impl Cp {

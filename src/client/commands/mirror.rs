@@ -66,9 +66,9 @@ pub(crate) struct Mirror {
     #[arg(long = "skip-errors")]
     _skip_errors: bool,
     /// ALIAS, ALIAS/BUCKET/FOLDER, or a directory.
-    source: String,
+    pub(super) source: String,
     /// The same.
-    target: String,
+    pub(super) target: String,
 }
 
 impl Mirror {

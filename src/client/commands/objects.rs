@@ -122,7 +122,7 @@ pub(crate) struct Pipe {
     #[command(flatten)]
     pub(super) kept: Kept,
     /// ALIAS/BUCKET/KEY.
-    path: String,
+    pub(super) path: String,
 }
 
 impl Pipe {
