@@ -9,14 +9,23 @@ from minio.credentials import StaticProvider
 from minio.crypto import decrypt
 from minio.error import MinioAdminException
 from minio.minioadmin import MinioAdmin
-from urllib3 import HTTPResponse
+from urllib3 import HTTPResponse, PoolManager, Retry
 
 SECRET = "a-secret-of-a-user"
 NUMBERS = itertools.count(1)
 
 
+class Roaming(PoolManager):
+    """Keeps no connection, so that each call finds another node."""
+
+    def urlopen(self, method, url, **how):
+        self.clear()
+        return super().urlopen(method, url, **how)
+
+
 def admin(server, user=USER, secret=PASSWORD):
-    return MinioAdmin(endpoint=server.address, credentials=StaticProvider(user, secret), secure=False)
+    lines = Roaming(timeout=300, retries=Retry(5, backoff_factor=0.2, status_forcelist=[503])) if hasattr(server, "nodes") else None
+    return MinioAdmin(endpoint=server.address, credentials=StaticProvider(user, secret), secure=False, http_client=lines)
 
 
 def sealed(server, path, query):

@@ -23,6 +23,8 @@ READY_SECONDS = 60
 
 # Names that lead to several addresses, as a round-robin name does. A connection takes the first that accepts.
 NAMES = {}
+# Where each of them led last, which is not where it leads next.
+LAST = {}
 resolve = socket.getaddrinfo
 
 
@@ -31,6 +33,9 @@ def resolve_labs(host, *arguments, **named):
         return resolve(host, *arguments, **named)
     addresses = list(NAMES[host])
     random.shuffle(addresses)
+    if addresses[0] == LAST.get(host):
+        addresses.reverse()
+    LAST[host] = addresses[0]
     return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
 
 
