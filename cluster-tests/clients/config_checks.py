@@ -152,13 +152,16 @@ def a_provider_is_added_switched_off_and_removed_while_the_server_runs():
         manage_providers(server)
 
 
+def words_for(directory):
+    return [f"{name.removeprefix('SARSEN_IDENTITY_LDAP_').lower()}={value}" for name, value in directory.settings().items()]
+
+
 def manage_a_directory(server):
     directory, mc, words = Directory(server.home / "directory"), client(server), ("idp", "ldap")
     trust(server, directory.authority, "directory")
     with directory:
         equal(ask(server, "ann"), "NotImplemented", "a user whom nobody knows")
-        settings = {name.removeprefix("SARSEN_IDENTITY_LDAP_").lower(): value for name, value in directory.settings().items()}
-        mc(*words, "add", "mycluster1", *(f"{name}={value}" for name, value in settings.items()))
+        mc(*words, "add", "mycluster1", *words_for(directory))
         mc(*words, "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
         server.client(**ask(server, "ann")).create_bucket(Bucket="made-by-ann")
         for told, look in [(False, (*words, "info", "mycluster1")), (False, ("admin", "config", "get", "mycluster1", "identity_ldap")),
@@ -172,3 +175,24 @@ def manage_a_directory(server):
 def a_directory_is_named_and_switched_off_while_the_server_runs():
     with Server(drives=1) as server:
         manage_a_directory(server)
+
+
+@check
+def a_provider_that_cannot_be_asked_is_not_taken():
+    with Server(drives=1) as server:
+        mc, directory = client(server), Directory(server.home / "directory")
+        dead = "config_url=http://127.0.0.1:1/openid", "client_id=sarsen"
+        mc.refused("cannot be asked", "idp", "openid", "add", "mycluster1", *dead)
+        mc.refused("cannot be asked", "admin", "config", "set", "mycluster1", "identity_openid", *dead)
+        mc("idp", "openid", "add", "mycluster1", *dead, "enable=off")
+        mc.refused("cannot be asked", "idp", "openid", "enable", "mycluster1")
+        trust(server, directory.authority, "directory")
+        with directory:
+            mc("idp", "ldap", "add", "mycluster1", *words_for(directory))
+            mc.refused("cannot be asked", "idp", "ldap", "update", "mycluster1", "lookup_bind_password=a-wrong-one")
+            mc("idp", "ldap", "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
+            equal("token" in ask(server, "ann"), True, "a user of the directory as it was")
+        # One that is down is in nobody's way.
+        mc("admin", "config", "set", "mycluster1", "scanner", "speed=slow")
+        mc("idp", "ldap", "disable", "mycluster1")
+        mc.refused("cannot be asked", "idp", "ldap", "enable", "mycluster1")

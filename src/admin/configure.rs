@@ -216,6 +216,8 @@ pub(crate) async fn change(
     settings.reveal(&old)?;
     let checked = call.deployment.check(&settings);
     checked.map_err(|why| wrong(settings.spoken(&why)))?;
+    let probed = call.deployment.probe_providers(&old, &settings).await;
+    probed.map_err(wrong)?;
     let made = Revision {
         id: call.state.settings.now.id,
         since_ms: 0,

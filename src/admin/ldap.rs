@@ -186,6 +186,11 @@ impl Ldap {
         }
     }
 
+    /// Fails unless the directory lets its reader in now.
+    pub async fn probe(&self) -> io::Result<()> {
+        timeout(WAIT, self.line()).await?.map(drop)
+    }
+
     /// Who signs in with this password. Whether there is somebody of that name is not told.
     pub(crate) async fn sign_in(
         &self,

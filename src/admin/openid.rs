@@ -157,6 +157,11 @@ impl OpenId {
         }
     }
 
+    /// Fails unless the provider says its keys now.
+    pub async fn probe(&self) -> io::Result<()> {
+        self.ask().await.map(drop)
+    }
+
     /// Who a ticket is for, if the provider signed it for this server.
     async fn guest(&self, ticket: &Ticket, now: Timestamp) -> Result<Guest, S3Error> {
         let token = Token::read(ticket.token.reveal()).ok_or(ErrorCode::InvalidIdentityToken)?;

@@ -1,6 +1,7 @@
 //! The deployment as its operators see it: what nodes say of themselves, and what this one knows of those that are silent.
 
 mod insight;
+mod providers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -290,6 +291,13 @@ impl Deployment for Overview {
         all.audit.iter().chain(&all.log).try_for_each(|one| {
             Outboxes::check(one, &all.authorities).map_err(|error| format!("{}: {error}", one.name))
         })
+    }
+
+    fn probe_providers(&self, old: &Settings, new: &Settings) -> Asked<Result<(), String>> {
+        let old = self.start.tuned(old).ok().map(|config| config.guests);
+        let new = self.start.tuned(new).map(|config| config.guests);
+        let new = new.map_err(|error| error.to_string());
+        Box::pin(async move { providers::probe(old, new?).await })
     }
 
     fn variable(&self, name: &str) -> Option<(String, String)> {
