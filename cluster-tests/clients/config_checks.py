@@ -10,7 +10,7 @@ from client_checks import client
 from directory import PASSWORD, Directory
 from guest_checks import Provider, accepted, assume
 from harness import Server, check, equal, refused, sign, soon
-from ldap_checks import ask
+from ldap_checks import ANN, ask
 
 
 def listed(server):
@@ -169,6 +169,31 @@ def manage_a_directory(server):
             equal(PASSWORD in mc(*look), told, f"whether the password is told by {look}")
         mc(*words, "disable", "mycluster1")
         equal(ask(server, "ann"), "NotImplemented", "a user of a directory that is off")
+        mc(*words, "enable", "mycluster1")
+        equal([told["enabled"] for told in mc.records(*words, "list", "mycluster1")], [True], "the list")
+        manage_what_ann_has(server, mc)
+        mc(*words, "update", "mycluster1", "user_dn_search_filter=(&(uid=%s)(uid=bob))")
+        equal(ask(server, "ann"), "AccessDenied", "a user whom the filter leaves out")
+        mc(*words, "remove", "mycluster1")
+        equal(ask(server, "ann"), "NotImplemented", "a user of a directory that is gone")
+
+
+def manage_what_ann_has(server, mc):
+    keys, policies = ("idp", "ldap", "accesskey"), ("idp", "ldap", "policy")
+    key = mc.records(*keys, "create", "mycluster1", "ann")[0]["accessKey"]
+    equal(key in mc(*keys, "list", "mycluster1", "ann"), True, "her keys")
+    equal(mc.records(*keys, "info", "mycluster1", key)[0]["parentUser"], ANN, "whose it is")
+    for (verb, *more), status in [(("edit", "--secret-key", SECRET), 200), (("disable",), 403), (("enable",), 200), (("remove",), 403)]:
+        mc(*keys, verb, "mycluster1", key, *more)
+        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], status, f"her key after {verb}")
+    ann = server.client(**ask(server, "ann"))
+    equal(ANN in mc(*policies, "entities", "mycluster1"), True, "who has policies")
+    mc(*keys, "sts-revoke", "mycluster1", ANN)
+    refused("InvalidTokenId", ann.list_buckets)
+    ann = server.client(**ask(server, "ann"))
+    mc(*policies, "attach", "mycluster1", "readonly", "--user", "ann")
+    mc(*policies, "detach", "mycluster1", "readwrite", "--user", "ann")
+    refused("AccessDenied", ann.create_bucket, Bucket="not-made-by-ann")
 
 
 @check

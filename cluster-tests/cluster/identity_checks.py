@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import admin_checks
 import client_checks
 import config_checks
+import deployment_checks
+import effect_checks
 import grammar_checks
 import operator_checks
 import session_checks
@@ -114,6 +116,9 @@ def libraries_work_through_one_node_after_another(plan):
             admin_checks.policies_in_use_stay_and_new_words_count_at_once,
             admin_checks.groups_have_members_and_an_end,
             admin_checks.a_program_does_what_its_owner_may_or_less,
+            admin_checks.a_bucket_lets_users_in_and_keeps_them_out,
+            deployment_checks.an_account_sees_what_is_its_own,
+            deployment_checks.keys_of_many_are_listed_at_once,
             config_checks.the_library_of_minio_changes_settings,
             sts_checks.a_session_does_what_its_user_may_and_its_policy_allows,
             operator_checks.old_clients_get_profiles_and_all_measure_their_line,
@@ -155,6 +160,12 @@ def the_client_works_through_one_node_after_another(plan):
             follow_logs_and_rotate_root,
         ):
             function(lab.front)
+
+
+@check
+def commands_count_on_every_node_as_soon_as_they_return(plan):
+    with Lab(plan.nodes, drives=1) as lab:
+        effect_checks.give_commands(lab.start().front)
 
 
 @check
