@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from admin_checks import SECRET, new_policy, new_user, policy, statement
 from client_checks import Client, client
 from grammar_checks import ALIAS, place
-from harness import PASSWORD, USER, Server, check, equal, refused
+from harness import PASSWORD, USER, Server, check, equal, refused, soon
+from pool_checks import fill, same
 from sts_checks import assume
 
 
@@ -103,3 +104,23 @@ def give_commands(server):
 def commands_count_as_soon_as_they_return():
     with Server(drives=1) as server:
         give_commands(server)
+
+
+def empty_a_pool_and_fill_it_again(server):
+    mc, first = client(server), nodes(server)[0]
+    bucket = first.bucket()
+    stored = fill(first.client(), bucket, 12)
+    mc("admin", "pool", "decommission", ALIAS, 1)
+    soon("the pool is empty", lambda: ": empty" in mc("admin", "pool", "status", ALIAS, 1), 180)
+    mc("admin", "pool", "cancel", ALIAS, 1)
+    mc("admin", "pool", "rebalance", ALIAS)
+    soon("objects are spread", lambda: {pool["status"] for pool in mc.records("admin", "rebalance", "status", ALIAS)[0]["pools"]} == {"Completed"}, 180)
+    equal(mc("admin", "pool", "status", ALIAS).count("in use"), 2, "pools in use")
+    for node in nodes(server):
+        same(node.client(), bucket, stored, f"through {node}")
+
+
+@check
+def the_client_empties_a_pool_and_fills_it_again():
+    with Server(pools=(2, 2)) as server:
+        empty_a_pool_and_fill_it_again(server)

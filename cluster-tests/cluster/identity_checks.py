@@ -188,3 +188,15 @@ def identities_that_are_stale_are_not_served(plan):
             equal(status in (403, 503), True, f"{status} for a user who was disabled meanwhile")
             return status == 403
         soon("the node serves again", is_refused, 60)
+
+
+@check
+@needs(3)
+def a_node_that_is_cut_off_goes_by_what_it_knew_and_says_so(plan):
+    with Lab(plan.nodes, drives=1, network=True) as lab:
+        first, *_, apart = lab.start().nodes
+        (name, _), mc = new_user(first, "readwrite"), client_checks.client(apart)
+        soon("the user is served", lambda: lists(apart, name) == 200)
+        lab.network.part([apart], lab.others(apart))
+        soon("admin info says so", lambda: b"Users and policies: as of" in mc.ended("admin", "info", "mycluster1")[1], 90)
+        equal(lists(apart, name), 200, "a user whom it knew")

@@ -3,8 +3,10 @@
 import contextlib
 import pathlib
 import tempfile
+import types
 
 from deployment_checks import call
+from effect_checks import empty_a_pool_and_fill_it_again
 from forming_checks import says
 from harness import check, equal, soon
 from lab import Node, loopback
@@ -256,3 +258,10 @@ def new_nodes_take_the_place_of_old_ones_while_clients_go_on(plan):
 def settled(nodes):
     """Whether no slot is on the move, as all nodes say."""
     return all(node.metric("sarsen_slots_moving") == 0 for node in nodes)
+
+
+@check
+@needs(4)
+def the_client_empties_a_pool_through_one_node_after_another(plan):
+    with Pools(4, (2, 2)) as pools:
+        empty_a_pool_and_fill_it_again(types.SimpleNamespace(nodes=pools.nodes, home=pools.nodes[0].home))
