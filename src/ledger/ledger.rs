@@ -347,6 +347,26 @@ impl Ledger {
         }
     }
 
+    /// The addresses of the nodes, living or not, that do not say soon that their view holds all that this one's does.
+    pub fn lagging(&self) -> BoxFuture<'_, Vec<String>> {
+        // The view shows an entry a moment before that counts as applied; the log has it before both.
+        let index = self.log.last().map_or(0, |last| last.index);
+        let mut asked = Vec::new();
+        for (&node, config) in &self.nodes {
+            if node != self.node && !self.left.contains(&node) && self.has_begun(node) {
+                let (link, address) = (self.link(node), config.address.clone());
+                asked.push(async move {
+                    let reply = link.ask(&Request::Reach(index), OTHERS_WAIT).await;
+                    (!matches!(reply, Ok(Reply::Reach))).then_some(address)
+                });
+            }
+        }
+        Box::pin(async move {
+            let answers = join_all(asked).await;
+            answers.into_iter().flatten().collect::<Vec<String>>()
+        })
+    }
+
     /// Afterwards this node's view holds all that was committed before the call.
     pub async fn barrier(&self) -> Result<(), Error> {
         if self.is_alone() {

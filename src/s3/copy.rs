@@ -213,6 +213,7 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     let written = door.store.put(bucket.id(), &op.key, &put, &mut body).await;
     let mut written = written.map_err(of_write)?;
     room.fill();
+    body.catch_up(written.version).await?;
     sealing::open_sums(lock, &mut written.checksums)?;
     let checksum = written.checksums.iter().find_map(shown);
     let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);

@@ -89,7 +89,15 @@ pub(crate) async fn create(
         now: call.now,
     };
     let begun = door.store.create_upload(bucket.id(), &op.key, &new).await;
-    let id = upload_id(begun.map_err(|error| of_store(&error))?);
+    let id = begun.map_err(|error| of_store(&error))?;
+    // A re-wrap may have counted the uploads without this one, whose envelope cannot be replaced.
+    if lock.as_ref().is_some_and(|lock| lock.is_overtaken(door)) {
+        let aborted = door.store.abort(bucket.id(), &op.key, id, call.now).await;
+        aborted.map_err(|error| of_store(&error))?;
+        let why = "The keys were rotated meanwhile. Please try again.";
+        return Err(S3Error::new(ErrorCode::ServiceUnavailable, why));
+    }
+    let id = upload_id(id);
     let document = s3wire::initiate_result(&op.bucket, &op.key, &id);
     let mut answer = sealing::with_lock(Answer::xml(StatusCode::OK, document), lock.as_ref());
     if let Some(wanted) = op.checksum {

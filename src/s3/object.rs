@@ -132,6 +132,7 @@ pub(crate) async fn write(
         WriteError::Body(error) => error,
     })?;
     room.fill();
+    body.catch_up(written.version).await?;
     sealing::open_sums(lock, &mut written.checksums)?;
     let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
     let answer = Answer::empty(StatusCode::OK).with(ETAG, &format!("\"{etag}\""));

@@ -10,12 +10,13 @@ use md5::{Digest, Md5};
 use s3wire::{CustomerKey, Encryption, ErrorCode, S3Error, key_arn};
 use seal::{DataKey, Envelope, Kind, OuterKey, Place, Run, Salt, SealError};
 use store::{Body, Checksum, Extent, Found, Properties};
-use types::{BucketId, ByteRange, Etag, ObjectKey};
+use types::{BucketId, ByteRange, Etag, ObjectKey, VersionId};
 use zeroize::Zeroizing;
 
 use crate::answer::Answer;
 use crate::decrypt::decrypted;
 use crate::door::{Call, Door};
+use crate::error::of_store;
 use crate::object::ObjectBytes;
 
 const METHOD: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
@@ -61,6 +62,12 @@ impl Lock {
             whose,
             new: None,
         }
+    }
+
+    /// Whether it is new, and a rotation or a re-wrap began since it was made.
+    pub(crate) fn is_overtaken(&self, door: &Door) -> bool {
+        let had = self.new.as_ref().and_then(Kind::key);
+        had.is_some_and(|had| had.era < door.ledger.view().keys.era)
     }
 
     /// Whether S3 says that entity tags are the MD5 of what is encrypted: then drives know them veiled.
@@ -311,6 +318,8 @@ struct With<'a> {
     /// What came since the store asked last, if the entity tag is made of that.
     plain: Option<Vec<Bytes>>,
     renewed: Option<Renewal>,
+    /// The envelope that the store got.
+    kept: Option<Vec<u8>>,
 }
 
 /// What an envelope is to be made of anew.
@@ -348,6 +357,7 @@ impl<'a, B: Body> Sealing<'a, B> {
             of_sum,
             plain: lock.veils().then(Vec::new),
             renewed: None,
+            kept: None,
         };
         Ok(Self {
             door,
@@ -361,6 +371,24 @@ impl<'a, B: Body> Sealing<'a, B> {
     /// How many bytes the store gets.
     pub(crate) fn size(&self) -> u64 {
         self.size
+    }
+
+    /// Between the commit and its acknowledgement: a re-wrap that began by now may have passed this key before the version
+    /// was there, so the writer does its work. One that begins later meets it.
+    pub(crate) async fn catch_up(&mut self, version: VersionId) -> Result<(), S3Error> {
+        let (door, at) = (self.door, self.at);
+        let Some(With {
+            lock,
+            kept: Some(kept),
+            ..
+        }) = &mut self.with
+        else {
+            return Ok(());
+        };
+        match lock.is_overtaken(door) {
+            true => Box::pin(rewrap(door, at, version, kept, &lock.key)).await,
+            false => Ok(()),
+        }
     }
 }
 
@@ -381,7 +409,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
                 }
             }
             let Some(piece) = self.body.next().await? else {
-                with.renewed = renewed(self.door, self.at.0, with.lock).await?;
+                with.renewed = renewed(self.door, self.at.0, with.lock.new.as_ref()).await?;
                 return Ok(None);
             };
             if let Some(md5) = &mut with.md5 {
@@ -429,6 +457,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
             let envelope = Envelope::seal(kind, &outer, &context, &with.lock.key, salt);
             properties.envelope = Some(envelope.to_bytes());
         }
+        with.kept.clone_from(&properties.envelope);
         for sum in &mut properties.checksums {
             sum.sum = with.lock.key.seal(&with.of_sum, &sum.sum);
             // Each has a salt of its own.
@@ -438,10 +467,14 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
     }
 }
 
-/// A newer bucket key and a salt, if a rotation or a re-wrap began while a body came: that one cannot see this object yet.
+/// A newer bucket key and a salt, if a rotation or a re-wrap began during a write: that one may not see this object.
 /// Without it the write fails: the re-wrap may be over, and have said that nothing needs the old key.
-async fn renewed(door: &Door, bucket: BucketId, lock: &Lock) -> Result<Option<Renewal>, S3Error> {
-    let Some(kind) = &lock.new else {
+async fn renewed(
+    door: &Door,
+    bucket: BucketId,
+    kind: Option<&Kind>,
+) -> Result<Option<Renewal>, S3Error> {
+    let Some(kind) = kind else {
         return Ok(None);
     };
     let era = door.ledger.view().keys.era;
@@ -452,6 +485,36 @@ async fn renewed(door: &Door, bucket: BucketId, lock: &Lock) -> Result<Option<Re
     let (key, outer) = found.map_err(of_kms)?;
     let context = kind.context().map(str::to_owned);
     Ok(Some((Kind::of_server(key, context), outer, **random()?)))
+}
+
+/// Replaces the envelope that a version was committed with, if that is of an earlier era.
+async fn rewrap(
+    door: &Door,
+    (bucket, key): At<'_>,
+    version: VersionId,
+    old: &[u8],
+    data_key: &DataKey,
+) -> Result<(), S3Error> {
+    use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion, PreconditionFailed};
+    let old = Envelope::from_bytes(old).map_err(|SealError| ErrorCode::InternalError)?;
+    let Some((kind, outer, salt)) = renewed(door, bucket, Some(old.kind())).await? else {
+        return Ok(());
+    };
+    let store = &door.store;
+    let found = store.find(bucket, key, Some(version)).await;
+    let context = found.map(|found| found.properties.context(store.deployment(), bucket, key));
+    let done = match context {
+        Ok(context) => {
+            let new = Envelope::seal(kind, &outer, &context, data_key, salt);
+            store.rewrap(bucket, key, version, &old, &new).await
+        }
+        Err(error) => Err(error),
+    };
+    match done {
+        // It is gone or replaced, or the job did meet it.
+        Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. } | PreconditionFailed) => Ok(()),
+        done => done.map_err(|error| of_store(&error)),
+    }
 }
 
 /// The bytes of a range as clients see them.

@@ -2,6 +2,9 @@
 //!
 //! The ledger's leader works, and notes there how far it is. An envelope is replaced by one commit, and only if it is still the
 //! one that was read: it does no harm to stop anywhere, to repeat, or to work twice at once.
+//!
+//! No acknowledged write is missed. The walk begins when every node knows of the job, and writers look at the era after their
+//! commit (`s3/sealing`): one that sees the old era has committed before the walk, and one that sees the new era follows by itself.
 
 mod target;
 
@@ -57,6 +60,8 @@ enum Error {
     Random,
     #[error("an upload is still open under the old key")]
     OpenUpload,
+    #[error("these nodes may not know of it, and write under old keys: {0}")]
+    Lagging(String),
 }
 
 /// What became of a version or an upload.
@@ -115,6 +120,12 @@ impl Rewrapper {
             ));
             (progress.failed, progress.state) = (progress.failed + 1, JobState::Done);
             return self.note(id, progress).await;
+        }
+        if progress.after.is_none() {
+            let lagging = self.ledger.lagging().await;
+            if !lagging.is_empty() {
+                return Err(Error::Lagging(lagging.join(", ")));
+            }
         }
         let (first, last_key) = progress.after.clone().unwrap_or_default();
         for (name, bucket) in state.buckets.range(first.clone()..) {
