@@ -33,6 +33,8 @@ import form_checks  # noqa: E402,F401
 import grammar_checks  # noqa: E402,F401
 import guest_checks  # noqa: E402,F401
 import key_server_checks  # noqa: E402,F401
+import key_step_checks  # noqa: E402,F401
+import key_use_checks  # noqa: E402,F401
 import ldap_checks  # noqa: E402,F401
 import list_checks  # noqa: E402,F401
 import log_checks  # noqa: E402,F401

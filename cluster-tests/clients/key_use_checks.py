@@ -1,0 +1,149 @@
+"""What operators set about keys has its effect, is counted, and stays out of core dumps."""
+
+import contextlib
+import os
+import pathlib
+import shutil
+import signal
+
+from client_checks import client
+from harness import PASSWORD, Server, body, check, equal, refused, soon
+from key_protocols import Kes
+from key_server_checks import MISSING, UNAVAILABLE, Node
+from key_servers import Bao
+from key_step_checks import ended_job
+from rewrap_checks import ALIAS, restart, static
+from sse_checks import CANARY, found_nowhere, memory
+
+
+@check
+def encrypt_set_info_and_clear_decide_what_drives_hold():
+    with Server(drives=1, variables={"SARSEN_KMS_AUTO_ENCRYPTION": "off"}) as server:
+        s3, bucket, mc = server.client(), server.bucket(), client(server)
+        path = f"{ALIAS}/{bucket}"
+        mc.refused(MISSING, "encrypt", "set", "sse-kms", "tenant", path)
+        mc("admin", "kms", "key", "create", ALIAS, "tenant")
+        ways = {"set sse-s3": ("sse-s3", "", "AES256"), "set sse-kms tenant": ("sse-kms", "tenant", "aws:kms"), "clear": ("", "", None)}
+        for words, (algorithm, key, _) in ways.items():
+            mc("encrypt", *words.split(), path)
+            equal(mc.records("encrypt", "info", path)[0]["encryption"], {"algorithm": algorithm, "keyId": key}, words)
+            s3.put_object(Bucket=bucket, Key=words, Body=body(words, 64))
+        for words, (_, key, method) in ways.items():
+            got = s3.get_object(Bucket=bucket, Key=words)
+            equal((got["Body"].read(), got.get("ServerSideEncryption"), got.get("SSEKMSKeyId", "")),
+                  (body(words, 64), method, key and f"arn:aws:kms:{key}"), words)
+        server.stop()
+        files = [file for file in server.drives[0].rglob("*") if file.is_file()]
+        equal([words for words in ways if any(body(words, 64) in file.read_bytes() for file in files)], ["clear"], "plain on the drive")
+
+
+@check
+def a_static_key_comes_from_the_file_that_minio_names():
+    with Server(drives=1) as server:
+        s3, at, file = server.client(), {"Bucket": server.bucket(), "Key": "k"}, server.home / "master"
+        file.write_text(static(1)["SARSEN_KMS_SECRET_KEY"] + "\n")
+        restart(server, {"MINIO_KMS_SECRET_KEY_FILE": str(file)})
+        s3.put_object(Body=CANARY, **at)
+        file.write_text(static(2)["SARSEN_KMS_SECRET_KEY"])
+        restart(server, server.variables)
+        refused("KMS.InvalidCiphertextException", s3.get_object, **at)
+        restart(server, static(1))
+        equal(s3.get_object(**at)["Body"].read(), CANARY, "with the same key in a variable")
+
+
+@check
+def kms_metrics_count_how_the_key_server_answers():
+    with Node(drives=1) as node, Bao(node.tls) as bao:
+        def values():
+            return [node.metric(f"minio_cluster_kms_{name}") for name in ("online", "request_success", "request_error", "request_failure")]
+
+        bao("POST", "transit/keys/main")
+        node.use(node.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=bao.token()), SARSEN_KMS_CACHE_EXPIRY="5m", MINIO_PROMETHEUS_AUTH_TYPE="public")
+        # The next probe is a minute away.
+        soon("the first probe makes a key and opens it", lambda: values() == [1, 2, 0, 0])
+        equal((node.put(), values()), (None, [1, 4, 0, 0]), "a new bucket key")
+        equal((node.put(), node.get(), values()), (None, None, [1, 4, 0, 0]), "one from the cache")
+        equal((node.put("absent"), values()), (MISSING, [1, 4, 1, 0]), "a refusal")
+        bao("PUT", "sys/seal")
+        equal((node.put("other"), values()), (UNAVAILABLE, [1, 4, 1, 1]), "no answer")
+        node.key_refused("sealed", "status")
+        equal(values(), [0, 4, 1, 2], "a probe that fails")
+        bao.unseal()
+        node.key("status")
+        equal(values(), [1, 6, 1, 2], "one that succeeds")
+
+
+class Overtaken(Kes):
+    """While it makes each of the next `overtakes` keys under `other`, a whole re-wrap passes. Those keys can be `retired`."""
+
+    def __init__(self, node):
+        super().__init__(node.tls)
+        self.node, self.lock = node, contextlib.nullcontext()
+        self.overtakes, self.old, self.retired = 0, [], []
+
+    def answer(self, request):
+        if request.fields.get("ciphertext") in self.retired:
+            return 404, {"message": "key does not exist"}
+        status, told = super().answer(request)
+        if self.overtakes and request.line == "POST /v1/key/generate/other":
+            self.overtakes -= 1
+            ended_job(self.node)
+            self.old.append(told["ciphertext"])
+        return status, told
+
+
+@contextlib.contextmanager
+def overtaken(times):
+    with Node(drives=1) as node, Overtaken(node) as kes:
+        node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
+        for name in ("main", "other"):
+            node.key("create", name)
+        kes.overtakes = times
+        yield node, kes
+
+
+@check
+def an_overtaken_write_needs_no_old_key():
+    # Once before its body, and once between the end of that and the commit.
+    with overtaken(2) as (node, kes):
+        equal((node.put("other"), len(kes.old)), (None, 2), "the write")
+        kes.retired = kes.old
+        node.use(node.variables)
+        equal(node.get(), None, "without the old keys")
+
+
+@check
+def an_overtaken_upload_is_begun_again():
+    with overtaken(1) as (node, _):
+        upload = {"Bucket": node.name, "Key": "k", "ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "other"}
+        refused(UNAVAILABLE, node.s3.create_multipart_upload, **upload)
+        again = node.s3.create_multipart_upload(**upload)["UploadId"]
+        equal([one["UploadId"] for one in node.s3.list_multipart_uploads(Bucket=node.name)["Uploads"]], [again], "open uploads")
+
+
+@check
+def a_core_dump_holds_no_canary():
+    secrets = [CANARY, body(1, 32), static(1)["SARSEN_KMS_SECRET_KEY"].encode(), PASSWORD.encode()]
+    with Server(drives=1, variables=static(1)) as server:
+        s3, at = server.client(), {"Bucket": server.bucket(), "Key": "k"}
+
+        def abort(*within):
+            """Says whether the kernel dumped it."""
+            server.kill()
+            server.limits = ["env", "-C", server.home, "prlimit", "--core=unlimited", *within]
+            pid = server.start().process.pid
+            s3.put_object(Body=CANARY * 1000, **at)
+            equal(s3.get_object(**at)["Body"].read(), CANARY * 1000)
+            assert any(secrets[1] in span for span in memory(server.process)), "there is nothing to find"
+            os.kill(pid, signal.SIGABRT)
+            return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_DUMPED
+
+        pattern = pathlib.Path("/proc/sys/kernel/core_pattern").read_text()
+        if not pattern.startswith("core") or not shutil.which("strace"):
+            print("       not run: it needs strace, and core dumps in the working directory", flush=True)
+            return
+        equal(abort(), False, "a dump, though the server forbids it")
+        # As if dumps went to a program, which the limit does not bind: the server cannot set it.
+        equal(abort("strace", "-D", "-o", "/dev/null", "-e", "inject=prlimit64,setrlimit:error=EPERM"), True, "a dump that is forced")
+        equal([core.read_bytes()[:4] for core in server.home.glob("core*")], [b"\x7fELF"], "dumps")
+        found_nowhere(server, *secrets)
