@@ -60,7 +60,7 @@ enum Error {
     Random,
     #[error("an upload is still open under the old key")]
     OpenUpload,
-    #[error("these nodes may not know of it, and write under old keys: {0}")]
+    #[error("it waits for nodes that may not know of it, and write under old keys: {0}")]
     Lagging(String),
 }
 
@@ -123,8 +123,13 @@ impl Rewrapper {
         }
         if progress.after.is_none() {
             let lagging = self.ledger.lagging().await;
-            if !lagging.is_empty() {
-                return Err(Error::Lagging(lagging.join(", ")));
+            let lagging = (!lagging.is_empty()).then(|| Error::Lagging(lagging.join(", ")));
+            progress.error = lagging.as_ref().map(Error::to_string);
+            if let Some(lagging) = lagging {
+                if progress.error != job.progress.error {
+                    self.note(id, progress).await?;
+                }
+                return Err(lagging);
             }
         }
         let (first, last_key) = progress.after.clone().unwrap_or_default();

@@ -150,7 +150,10 @@ pub(crate) async fn follow(session: &Session, server: &Server, id: &str) -> Resu
         if metric["complete"] == true || metric["failed"] == true {
             break (metric.clone(), line);
         }
-        bar.set_message(line);
+        match metric["rotation"]["lastError"].as_str() {
+            Some(why) => bar.set_message(format!("{line}; {why}")),
+            None => bar.set_message(line),
+        }
         sleep(ASK_EVERY).await;
     };
     bar.finish_and_clear();
