@@ -15,7 +15,8 @@ from plan import needs
 from repair_checks import census
 
 TAKEOVER_SECONDS = 3
-WRITERS, KEYS = 24, 240
+# Each has a writer of its own, so that none waits for another. In one kill of ten thousand none is the victim's.
+KEYS = 32
 
 
 def first_write(s3, bucket, key, since):
@@ -48,10 +49,12 @@ def a_killed_nodes_work_is_taken_over_in_three_seconds(lab, plan):
     dice, bucket, held_up = plan.dice("takeover"), lab.nodes[0].bucket(), []
     keys = [f"k{number}" for number in range(KEYS)]
     old = [f"old{number}" for number in range(20)]
-    with ThreadPoolExecutor(WRITERS + 1) as pool:
+    impatient, victim = {node: node.client(**IMPATIENT) for node in lab.nodes}, None
+    with ThreadPoolExecutor(KEYS + 1) as pool:
         for round_number in range(plan.rounds):
-            victim = dice.choice(lab.nodes)
-            clients = [node.client(**IMPATIENT) for node in lab.others(victim)]
+            # The one that just came back has no slots yet.
+            victim = dice.choice(lab.others(victim))
+            clients = [impatient[node] for node in lab.others(victim)]
             for key in [*old, *keys]:
                 clients[0].put_object(Bucket=bucket, Key=key, Body=key.encode())
             stop = threading.Event()
@@ -65,7 +68,7 @@ def a_killed_nodes_work_is_taken_over_in_three_seconds(lab, plan):
                 stop.set()
             reads, longest = reader.result()
             held_up.append(times[-1])
-            print(f"       {victim} killed: {KEYS} keys written after {times[KEYS // 2]:.2f} s (p50), {times[KEYS * 99 // 100]:.2f} s (p99), "
+            print(f"       {victim} killed: {KEYS} keys written after {times[KEYS // 2]:.2f} s (p50), "
                   f"{times[-1]:.2f} s (all); {reads} reads, the longest {longest:.2f} s", flush=True)
             victim.start()
     held_up.sort()
