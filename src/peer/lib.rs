@@ -25,7 +25,6 @@ mod reader;
 mod remote;
 mod serve;
 mod settling;
-mod socket;
 mod stage;
 mod talk;
 #[cfg(test)]
@@ -49,4 +48,3 @@ pub use host::{Answer, Answers, Host, Refusal, Service};
 pub use join::{JoinError, JoinKey, join_server_config};
 pub use mismatch::Mismatches;
 pub use remote::RemoteDrive;
-pub use socket::{Socket, socket};

@@ -23,7 +23,6 @@ use tonic::body::Body;
 
 use crate::mismatch::Mismatches;
 use crate::protocol;
-use crate::socket::{CALL_LEN_MAX, Socket, socket};
 use crate::wire::node_client::NodeClient;
 
 /// How long a connection may take to come about.
@@ -185,7 +184,7 @@ async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
     }
 }
 
-type Conversation = Connection<TokioIo<TlsStream<Socket>>, Body, TokioExecutor>;
+type Conversation = Connection<TokioIo<TlsStream<TcpStream>>, Body, TokioExecutor>;
 
 async fn connect(
     target: &Target,
@@ -193,11 +192,7 @@ async fn connect(
 ) -> Result<(SendRequest<Body>, Conversation), Box<dyn StdError + Send + Sync>> {
     let stream = TcpStream::connect(&target.address).await?;
     stream.set_nodelay(true)?;
-    let mut stream = target
-        .tls
-        .connect(target.name.clone(), socket(stream))
-        .await?;
-    stream.get_mut().1.set_buffer_limit(Some(CALL_LEN_MAX));
+    let stream = target.tls.connect(target.name.clone(), stream).await?;
     let connected = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use peer::{Answer, Answers, Host, JoinKey, OPERATOR_ALPN, Service};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use types::NodeId;
 
@@ -120,7 +121,7 @@ impl Entrance for Desk {
         open.then(|| Arc::clone(&self.tls))
     }
 
-    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving {
+    fn serve(&self, stream: TlsStream<TcpStream>) -> Serving {
         let clerk = self.clerk.get().cloned();
         Box::pin(async move {
             let Some(clerk) = clerk else { return };
