@@ -123,6 +123,14 @@ impl Peers {
         }
     }
 
+    /// Tells a service of another node something, and never waits: what cannot be sent now is lost.
+    pub fn tell(&self, to: NodeId, service: Service, body: Bytes) {
+        if let Some(node) = self.nodes.get(&to) {
+            let service = service.number();
+            node.tell(CallRequest { service, body });
+        }
+    }
+
     /// Whether there is a connection to another node, and it answered when it was asked last.
     pub fn reaches(&self, node: NodeId) -> bool {
         let node = self.nodes.get(&node);

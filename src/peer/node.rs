@@ -4,9 +4,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use types::NodeId;
 
@@ -24,6 +25,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(300);
 const LOOK_WITHIN: Duration = Duration::from_secs(1);
 /// So many times without an answer, and its drives are offline.
 const MISSES_MAX: u32 = 2;
+/// Messages that wait to be told; more are dropped.
+const TOLD_MAX: usize = 16;
 
 /// The lines to one other node.
 pub(crate) struct Node {
@@ -33,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) ping: Mutex<Option<Duration>>,
     /// For small requests.
     pub(crate) calls: Line,
+    /// Those that need no answer.
+    told: Mutex<Option<mpsc::Sender<wire::CallRequest>>>,
     /// Those to its drives.
     talk: Talk,
     /// For shards that are read.
@@ -60,6 +65,7 @@ impl Node {
             address: address.to_owned(),
             ping: Mutex::default(),
             calls: line(Load::Calls),
+            told: Mutex::default(),
             talk: Talk::default(),
             reads: line(Load::Shards),
             writes: line(Load::Shards),
@@ -68,6 +74,21 @@ impl Node {
         });
         tokio::spawn(watch(Arc::downgrade(&node)));
         node
+    }
+
+    /// Sends a message by a stream that lasts: a call for each costs several times as much.
+    pub(crate) fn tell(&self, message: wire::CallRequest) {
+        let begin = || {
+            let ((told, messages), client) = (mpsc::channel(TOLD_MAX), self.calls.client());
+            tokio::spawn(async move {
+                let mut client = client.await.ok()?;
+                client.tell(ReceiverStream::new(messages)).await.ok()
+            });
+            told
+        };
+        let mut told = self.told.lock();
+        told.take_if(|told| told.is_closed());
+        let _ = told.get_or_insert_with(begin).try_send(message);
     }
 
     /// Asks one of its drives something small.

@@ -5,9 +5,9 @@ use tonic::Status;
 
 const HEADER: &str = "x-sarsen-protocol";
 /// The version that this node asks in.
-const SPOKEN: u32 = 1;
+const SPOKEN: u32 = 2;
 /// The oldest version that it answers.
-const OLDEST: u32 = 1;
+const OLDEST: u32 = 2;
 
 /// Notes the version in a request.
 pub(crate) fn mark(headers: &mut HeaderMap) {
@@ -40,7 +40,7 @@ mod tests {
         let refusal = check(&headers).unwrap_err();
         assert_eq!(
             refusal.message(),
-            "this node speaks protocols 1 to 1, and not 7"
+            "this node speaks protocols 2 to 2, and not 7"
         );
     }
 }

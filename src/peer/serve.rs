@@ -106,6 +106,18 @@ impl Node for Session {
         self.answer(request.into_inner()).await.map(Response::new)
     }
 
+    async fn tell(
+        &self,
+        request: Request<Streaming<wire::CallRequest>>,
+    ) -> Answered<wire::CallAnswer> {
+        let mut told = request.into_inner();
+        while let Some(message) = told.message().await? {
+            // Nobody listens for a refusal either.
+            let _ = self.answer(message).await;
+        }
+        Ok(Response::new(wire::CallAnswer::default()))
+    }
+
     async fn drives(&self, _: Request<wire::DrivesRequest>) -> Answered<wire::DrivesAnswer> {
         let state = |(seat, drive): (SeatId, Arc<dyn Drive>)| {
             // The status last: a drive that took the seat in between is no voter by what is told.

@@ -149,6 +149,39 @@ async fn a_call_is_answered_refused_or_left_open() {
     assert!(matches!(elsewhere, Err(CallError::Unreached(_))));
 }
 
+/// Rings at every message.
+struct Bell(Notify);
+
+impl Answers for Bell {
+    fn answer(&self, _: NodeId, request: Bytes) -> Answer {
+        self.0.notify_one();
+        Box::pin(async { Ok(request) })
+    }
+}
+
+#[tokio::test]
+async fn what_is_told_arrives_again_when_a_node_is_back() {
+    let mut served = served(&SEED).await;
+    let peers = caller(&SEED, &served.address);
+    for _ in 0..2 {
+        let bell = Arc::new(Bell(Notify::new()));
+        served.host.offer(Service::Members, Arc::clone(&bell) as _);
+        let tell = async {
+            loop {
+                peers.tell(TWO, Service::Members, Bytes::new());
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            () = bell.0.notified() => {}
+            _ = tokio::time::timeout(WITHIN, tell) => panic!("nothing was heard"),
+        }
+        served.serving.abort();
+        assert!((&mut served.serving).await.is_err());
+        served = served_at(&SEED, &served.address).await;
+    }
+}
+
 #[tokio::test]
 async fn a_node_of_another_authority_is_not_heard() {
     let served = served(&SEED).await;

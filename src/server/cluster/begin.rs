@@ -302,7 +302,7 @@ async fn gossip(
     peers: &Arc<Peers>,
 ) -> Result<Arc<Members>, ClusterError> {
     let nodes = formed.nodes().into_iter().collect();
-    let post = Arc::new(GossipPost::new(Arc::clone(peers)));
+    let post = Arc::new(GossipPost(Arc::clone(peers)));
     let cluster = formed.deployment.to_string();
     let members = Members::start(formed.me, gate.start, cluster, nodes, post).await?;
     let answers = Arc::new(GossipAnswers(Arc::clone(&members)));

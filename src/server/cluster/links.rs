@@ -10,13 +10,7 @@ use ledger::{Ledger, Wire, WireError};
 use members::{Members, Post};
 use peer::{Answer, Answers, CallError, Peers, Refusal, Service};
 use store::Store;
-use tokio::sync::Semaphore;
 use types::NodeId;
-
-/// Gossip that waits to be sent; more is dropped, since newer gossip says it all again.
-const POSTS_MAX: usize = 64;
-/// How long gossip may take: later it is stale.
-const POST_WITHIN: Duration = Duration::from_secs(1);
 
 /// The ledger's calls to other nodes.
 pub(crate) struct LedgerWire(pub(crate) Arc<Peers>);
@@ -73,33 +67,11 @@ impl Answers for StoreAnswers {
 }
 
 /// Gossip to other nodes.
-pub(crate) struct GossipPost {
-    peers: Arc<Peers>,
-    posts: Arc<Semaphore>,
-}
-
-impl GossipPost {
-    pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self {
-            peers,
-            posts: Arc::new(Semaphore::new(POSTS_MAX)),
-        }
-    }
-}
+pub(crate) struct GossipPost(pub(crate) Arc<Peers>);
 
 impl Post for GossipPost {
     fn send(&self, to: NodeId, message: Bytes) {
-        let Ok(turn) = Arc::clone(&self.posts).try_acquire_owned() else {
-            return;
-        };
-        let peers = Arc::clone(&self.peers);
-        tokio::spawn(async move {
-            let call = peers.call(to, Service::Members, message, POST_WITHIN);
-            if let Err(error) = call.await {
-                tracing::trace!(%to, %error, "gossip was not heard");
-            }
-            drop(turn);
-        });
+        self.0.tell(to, Service::Members, message);
     }
 }
 
