@@ -60,9 +60,9 @@ impl BufferPool {
 /// At least `len` bytes of zeros, which take memory once they are written.
 fn map(len: usize) -> io::Result<MmapMut> {
     let pages = MmapMut::map_anon(len.next_multiple_of(HUGE_PAGE_LEN))?;
-    // Not the last page: of two megabytes and a bit, the bit would take two more. What says no
-    // to the advice has small pages, which are as good.
-    let whole = len - len % HUGE_PAGE_LEN;
+    // Not a last page that is mostly unused: of two megabytes and a bit, the bit would take two more.
+    // What says no to the advice has small pages, which are as good.
+    let whole = (len + HUGE_PAGE_LEN / 2) / HUGE_PAGE_LEN * HUGE_PAGE_LEN;
     if whole > 0 {
         let _ = pages.advise_range(Advice::HugePage, 0, whole);
     }

@@ -1,15 +1,23 @@
 //! Memory that `O_DIRECT` accepts.
 
+use std::alloc::{Layout, handle_alloc_error};
+
+use memmap2::{Advice, MmapMut};
+
 /// Offsets, lengths and addresses of direct writes are multiples of this: the largest logical
 /// block that disks in use have.
 pub(super) const ALIGNMENT: usize = 4096;
+/// A huge page, as x86-64 and most of ARM have it. From one, a write reaches the device in one piece, and not page by page.
+pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
+/// So much of a buffer lies before its huge page: one that only joins the ends of frames takes none.
+const FRONT_LEN: usize = 2 * ALIGNMENT;
 
 /// A buffer that begins at a multiple of [`ALIGNMENT`]. A drive has few, each lent to
 /// one write at a time, so that memory does not grow with the files being written.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
-    // Over-allocated: the aligned part begins at `start`.
-    bytes: Vec<u8>,
+    // Takes memory only where it is written: the buffer begins at `start`.
+    bytes: MmapMut,
     start: usize,
     capacity: usize,
     len: usize,
@@ -22,9 +30,12 @@ impl AlignedBuffer {
             capacity > 0 && capacity.is_multiple_of(ALIGNMENT),
             "whole blocks only"
         );
-        let bytes = vec![0; capacity + ALIGNMENT];
-        let start = bytes.as_ptr().align_offset(ALIGNMENT);
-        assert!(start < ALIGNMENT, "bytes can always be aligned");
+        let huge_len = capacity.next_multiple_of(HUGE_PAGE_LEN);
+        let bytes = MmapMut::map_anon(FRONT_LEN + HUGE_PAGE_LEN + huge_len)
+            .unwrap_or_else(|_| handle_alloc_error(Layout::new::<[u8; HUGE_PAGE_LEN]>()));
+        let start = bytes[FRONT_LEN..].as_ptr().align_offset(HUGE_PAGE_LEN);
+        // A system that says no has small pages, which do.
+        let _ = bytes.advise_range(Advice::HugePage, start + FRONT_LEN, huge_len);
         Self {
             bytes,
             start,

@@ -8,18 +8,17 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::aligned::{ALIGNMENT, AlignedBuffer};
-use super::workers::BUFFER_LEN;
+use super::aligned::{ALIGNMENT, AlignedBuffer, HUGE_PAGE_LEN};
 
 /// Longer frames are worth a write of their own.
-const SHORT_MAX: usize = BUFFER_LEN / 3;
+const SHORT_MAX: usize = 384 << 10;
 /// Buffers of one drive. Who finds none writes frame by frame: nobody waits for a slow client.
-const BUFFERS_MAX: usize = 8;
+const BUFFERS_MAX: usize = 6;
 
 /// The buffers that are not in use, the last used one last; `None` for those that were never needed.
-type Free = Mutex<Vec<Option<AlignedBuffer>>>;
+pub(super) type Free = Mutex<Vec<Option<AlignedBuffer>>>;
 
-/// The buffers of one drive, which go with its last stage.
+/// The buffers of one drive, which go with the last of its stages and writer threads.
 #[derive(Debug, Default)]
 pub(super) struct Buffers(Mutex<Weak<Free>>);
 
@@ -85,6 +84,11 @@ impl Gatherer {
         [full, (!self.keep(&frames)).then_some(frames)]
     }
 
+    /// While somebody has this, buffers stay for the next file: a fresh one costs more than it saves at first.
+    pub(super) fn buffers(&self) -> Arc<Free> {
+        Arc::clone(&self.free)
+    }
+
     /// What is gathered so far.
     pub(super) fn take(&mut self) -> Option<Bytes> {
         self.loan.take().map(Bytes::from_owner)
@@ -93,13 +97,13 @@ impl Gatherer {
     /// Copies frames if there is room for them, and says so.
     fn keep(&mut self, frames: &[u8]) -> bool {
         let buffer = self.loan.as_mut().and_then(|loan| loan.buffer.as_mut());
-        let buffer = buffer.filter(|buffer| buffer.content().len() + frames.len() <= BUFFER_LEN);
+        let buffer = buffer.filter(|buffer| buffer.content().len() + frames.len() <= HUGE_PAGE_LEN);
         buffer.is_some_and(|buffer| buffer.fill(frames).is_empty())
     }
 
     fn borrow(&self, lead: usize) -> Option<Loan> {
         let kept = self.free.lock().pop()?;
-        let mut buffer = kept.unwrap_or_else(|| AlignedBuffer::new(BUFFER_LEN));
+        let mut buffer = kept.unwrap_or_else(|| AlignedBuffer::new(HUGE_PAGE_LEN));
         buffer.clear();
         buffer.fill(&[0; ALIGNMENT][..lead]);
         Some(Loan {
@@ -128,7 +132,7 @@ mod tests {
     #[test]
     fn short_frames_make_few_writes_that_lie_in_memory_as_in_the_file() {
         let writes = writes(&Buffers::default(), 64);
-        assert_eq!(writes.len(), 7);
+        assert_eq!(writes.len(), 4);
         let mut offset = writes[0].len();
         for write in &writes[1..] {
             assert_eq!(write.as_ptr().addr() % ALIGNMENT, offset % ALIGNMENT);
@@ -139,7 +143,7 @@ mod tests {
     #[test]
     fn without_a_buffer_frames_pass_and_without_a_stage_no_buffer_stays() {
         let buffers = Buffers::default();
-        let mut unwritten = writes(&buffers, 100);
+        let mut unwritten = writes(&buffers, 200);
         assert_eq!(writes(&buffers, 5).len(), 5);
         unwritten.remove(1);
         assert_eq!(writes(&buffers, 5).len(), 2);

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use types::DataId;
 
-use super::gather::{Buffers, Gatherer};
+use super::gather::{Buffers, Free, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StageFile;
 use super::workers::{BUFFER_LEN, Submitter, ThreadBuffer, Workers};
@@ -55,7 +55,9 @@ impl Stages {
         if self.busy_for() >= self.deadline {
             return Err(Error::Timeout);
         }
+        let gatherer = self.buffers.gatherer();
         let work = Arc::new(Work {
+            buffers: gatherer.buffers(),
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
             data,
@@ -64,7 +66,7 @@ impl Stages {
         });
         Ok(Box::new(Handle {
             work,
-            gatherer: self.buffers.gatherer(),
+            gatherer,
             room: Arc::clone(&self.room),
             deadline: self.deadline,
             finished: false,
@@ -84,6 +86,7 @@ impl Stages {
 
 /// One stage, shared by its handle and the thread that is at it.
 struct Work {
+    buffers: Arc<Free>,
     files: Arc<ShardFiles>,
     submitter: Submitter,
     data: DataId,
@@ -140,6 +143,7 @@ impl Work {
 
     /// One turn of a thread: a buffer full of frames, and the end if nothing is left before it.
     fn run(self: &Arc<Self>, buffer: &mut ThreadBuffer) {
+        buffer.lent = Some(Arc::clone(&self.buffers));
         let (batch, file, end) = self.progress.lock().take();
         let result = match end {
             None => self.append(file, &batch, buffer).map(Some),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::aligned::AlignedBuffer;
+use super::gather::Free;
 use crate::contract::Error;
 
 /// A thread that had nothing to do for so long ends, and its buffer with it.
@@ -21,12 +22,17 @@ pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
 
 /// A thread's own aligned buffer, made when first used.
 #[derive(Debug, Default)]
-pub(crate) struct ThreadBuffer(Option<AlignedBuffer>);
+pub(crate) struct ThreadBuffer {
+    own: Option<AlignedBuffer>,
+    /// Those that stages gather in, to stay as long as the thread does.
+    pub(super) lent: Option<Arc<Free>>,
+}
 
 impl ThreadBuffer {
     /// The buffer, with whatever is in it.
     pub(crate) fn aligned(&mut self) -> &mut AlignedBuffer {
-        self.0.get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
+        self.own
+            .get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
     }
 }
 
