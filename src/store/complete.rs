@@ -1,10 +1,9 @@
 //! The completion of an upload: its parts become an object.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use quorum::Places;
-use types::{BucketId, DataId, Etag, Head, ObjectKey, Order, Placed, Timestamp};
+use types::{BucketId, DataId, Etag, ObjectKey, Order, Placed, Timestamp};
 
 use crate::decide::Voices;
 use crate::errand::Work;
@@ -13,7 +12,7 @@ use crate::expect::Expect;
 use crate::gates::Pass;
 use crate::parts::Part;
 use crate::place::UploadSpot;
-use crate::properties::{Checksum, Properties};
+use crate::properties::{Checksum, Extent, Properties};
 use crate::put::{Change, Content, Versioning, Written};
 use crate::set::ErasureSet;
 use crate::store::Store;
@@ -99,10 +98,13 @@ impl ErasureSet {
             }
             Standing::Gone => return Err(Error::NoSuchUpload),
         };
-        self.check_parts(at, &pass, &complete.parts).await?;
+        let named = complete.parts.iter().map(|part| &part.extent);
+        let extents = self.extents_now(at, &pass, named).await?;
+        let files: Vec<DataId> = extents.iter().map(|extent| extent.data).collect();
         let touched = self.mark(at, &pass, touched).await?;
-        let written = self.assemble(at, &pass, &touched, complete).await?;
-        let files: Vec<DataId> = complete.parts.iter().map(|part| part.extent.data).collect();
+        let written = self
+            .assemble(at, &pass, &touched, complete, extents)
+            .await?;
         let listed = Listed::These(files.into());
         if let Err(error) = end(self, at, pass, &touched, listed, complete.now).await {
             // The object is there. Whoever finds the upload finds it completed.
@@ -133,28 +135,6 @@ impl ErasureSet {
         })
     }
 
-    /// Whether the parts are those that are there now: one may have been written anew since.
-    async fn check_parts(
-        self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: &Pass,
-        parts: &[Part],
-    ) -> Result<(), Error> {
-        let heads: HashMap<u16, Head> = self
-            .part_heads(at, Some(pass), 0, usize::MAX)
-            .await?
-            .into_iter()
-            .collect();
-        for part in parts {
-            let number = part.extent.number;
-            let head = heads.get(&number).ok_or(Error::InvalidPart(number))?;
-            if head.data != part.extent.data {
-                return Err(Error::InvalidPart(number));
-            }
-        }
-        Ok(())
-    }
-
     /// Marks the upload: from now on there may be a version that was completed from it.
     async fn mark(
         self: &Arc<Self>,
@@ -180,12 +160,12 @@ impl ErasureSet {
         pass: &Pass,
         touched: &Touched,
         complete: &Complete,
+        extents: Vec<Extent>,
     ) -> Result<Written, Error> {
         let upload = &touched.upload;
-        let extents = complete.parts.iter().map(|part| part.extent.clone());
         let properties = Properties {
             checksums: complete.checksum.iter().cloned().collect(),
-            extents: extents.collect(),
+            extents,
             wanted: None,
             ..upload.properties.clone()
         };

@@ -1,5 +1,6 @@
 //! The parts of an upload.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use drive::{Scan, Want};
@@ -14,9 +15,9 @@ use crate::expect::Expect;
 use crate::gates::Pass;
 use crate::list::Current;
 use crate::place::UploadSpot;
-use crate::properties::{Extent, Properties};
+use crate::properties::Extent;
 use crate::put::{Body, Change, Content, Versioning, Written};
-use crate::rewrite::find_row;
+use crate::rewrite::{extent_of, find_row};
 use crate::scan::SetScan;
 use crate::set::ErasureSet;
 use crate::store::Store;
@@ -120,11 +121,9 @@ impl Store {
             let (set, spot) = (Arc::clone(&set), at.part(number));
             async move {
                 let row = find_row(&set, &spot.register, spot.slot, &head).await?;
-                let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-                let extent = properties.extents.into_iter().next();
                 Ok(Part {
                     modified: head.modified,
-                    extent: extent.ok_or(Error::Damaged)?,
+                    extent: extent_of(&row)?,
                 })
             }
         };
@@ -151,9 +150,36 @@ impl ErasureSet {
             .await
     }
 
+    /// Where the bytes of these parts are now, for a version that is to list them in this turn. Any commit of a part may
+    /// have coded it anew, and then its first files are gone. Fails if a part is missing, or has other bytes by now.
+    pub(crate) async fn extents_now(
+        self: &Arc<Self>,
+        at: &UploadSpot,
+        pass: &Pass,
+        named: impl Iterator<Item = &Extent>,
+    ) -> Result<Vec<Extent>, Error> {
+        let heads = self.part_heads(at, Some(pass), 0, usize::MAX).await?;
+        let heads: HashMap<u16, Head> = heads.into_iter().collect();
+        let mut extents = Vec::new();
+        for named in named {
+            let (spot, invalid) = (at.part(named.number), Error::InvalidPart(named.number));
+            let head = heads.get(&named.number).ok_or(invalid.clone())?;
+            let extent = match head.data == named.data {
+                true => named.clone(),
+                false => extent_of(&*find_row(self, &spot.register, spot.slot, head).await?)?,
+            };
+            let bytes = |it: &Extent| (it.size, it.crc, it.md5, it.checksum.clone());
+            if bytes(&extent) != bytes(named) {
+                return Err(invalid);
+            }
+            extents.push(extent);
+        }
+        Ok(extents)
+    }
+
     /// The heads of the parts behind a number, by number. Who has the upload's turn must show it: a part in doubt is decided
     /// in that turn.
-    pub(crate) async fn part_heads(
+    async fn part_heads(
         self: &Arc<Self>,
         at: &UploadSpot,
         pass: Option<&Pass>,

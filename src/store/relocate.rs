@@ -391,6 +391,8 @@ impl Crossing {
                 .order_by(&spot, parts.pass.clone(), lease, &change, &content);
             order.await?;
         }
+        let copied = properties.extents.iter();
+        properties.extents = self.new.extents_now(&parts.at, &parts.pass, copied).await?;
         Ok(parts)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use drive::Fault;
 use store::{
@@ -13,7 +14,7 @@ use types::{Kind, VersionId};
 
 use crate::recount::walk;
 use crate::rig::{
-    Rig, bucket, calm, content, delete, delete_version, deployment, get, grant, heads, key,
+    Rig, bucket, calm, content, delete, delete_version, deployment, find, get, grant, heads, key,
     list_of, names, put, put_of, try_put, version,
 };
 use crate::upload_crashes::mortal_set;
@@ -192,6 +193,30 @@ async fn keys_move_and_nobody_notices() {
     for twin in &shore.old.twins {
         assert!(heads(twin, "versions").await.is_empty(), "collected");
     }
+}
+
+/// Fails if the version lists the files that its part had before it was coded anew.
+#[tokio::test]
+async fn a_drive_of_the_new_pool_may_go_while_parts_are_copied() {
+    let shore = Shore::new();
+    let (before, bytes) = (shore.store(1, &[]), content(3_000, 1));
+    let id = create(&before, "k").await.unwrap();
+    let only = part(&before, "k", id, 1, &bytes).await;
+    complete(&before, "k", id, vec![only]).await.unwrap();
+    drop(before);
+    let (store, twins) = (shore.store(2, &all_in(1, Some(0))), &shore.new.twins);
+    twins[2].fail(Fault::LateCommits);
+    let goes = async {
+        while twins[0].files().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        twins[2].fail(Fault::Offline);
+        twins[2].crash();
+    };
+    let (moves, ()) = tokio::join!(store.relocate(&|| true), goes);
+    assert_eq!(moves.keys, 1);
+    assert_eq!(find(&store, "k").await.unwrap().head.geometry.parity(), 2);
+    assert_eq!(get(&store, "k").await, Ok(bytes));
 }
 
 #[tokio::test(start_paused = true)]
