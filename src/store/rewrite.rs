@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use drive::{Register, Row, RowAnswer};
 use erasure::{FRAME_HEAD_LEN, FrameId, ShardKey};
-use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorum::{Places, Shard};
 use types::{Head, Kind, Placed, Slot};
 
@@ -20,6 +20,9 @@ use crate::properties::{Extent, Properties};
 use crate::reshape::{is_due, reshaped};
 use crate::set::ErasureSet;
 use crate::shards::too_few;
+
+/// Parts whose files are looked for side by side.
+const PARTS_AT_ONCE: usize = 16;
 
 /// Commits a row again until W drives have it (rule 3b): all as it was, but for the next order of
 /// this lease if it has one of an older lease. Under its old order it would stay below what a
@@ -46,12 +49,29 @@ pub(crate) async fn recommit(
     }
     if head.placed == Placed::Parts {
         // The row goes everywhere, parts are where they were committed.
+        parts_are_there(set, &whose, head).await?;
         set.hints.note(register, slot, Depth::Rows);
     }
     let all = Places::all(set.len());
     let parcel = write_again(set, &whose, head, holders, all).await?;
     set.commit(pass.clone(), lease, parcel).await?;
     Ok(())
+}
+
+/// Fails unless each part of a version has as many shard files as it takes to read it. While a completion was cut off and
+/// its row was not seen, a part may have been written or coded anew: the files that the row lists are gone then.
+async fn parts_are_there(set: &Arc<ErasureSet>, whose: &Whose, head: &Head) -> Result<(), Error> {
+    let row = find_row(set, &whose.register, whose.slot, head).await?;
+    let mut extents = Properties::decode(&row.tail)
+        .map_err(|_| Error::Damaged)?
+        .extents;
+    extents.retain(|extent| extent.placed == Placed::File);
+    let look = |extent: Extent| {
+        let shards = set.shards(&whose.register, whose.slot, &extent);
+        async move { shards.suffice().await }
+    };
+    let looks = stream::iter(extents).map(look);
+    looks.buffer_unordered(PARTS_AT_ONCE).try_collect().await
 }
 
 /// A row as it was first committed, from any drive that has it.

@@ -102,6 +102,20 @@ impl Shards {
         }
     }
 
+    /// Fails unless k drives have their shard file. The others are not waited for.
+    pub(crate) async fn suffice(&self) -> Result<(), Error> {
+        let places = 0..self.geometry.drives();
+        let mut states: FuturesUnordered<_> = places.map(|place| self.present(place)).collect();
+        let (mut good, mut unknown) = (0, false);
+        while good < self.geometry.data() {
+            match states.next().await.ok_or(too_few(unknown))? {
+                Shard::Good => good += 1,
+                state => unknown |= state == Shard::Unknown,
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a drive's whole shard file is there and good.
     pub(crate) async fn verify(&self, place: usize) -> Shard {
         let shard = placement::shard_on(u16::from(self.rotation), place, self.geometry.drives());

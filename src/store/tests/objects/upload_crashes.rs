@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, Identity, MetaWrite, Register, Reply, Rows, RowsRequest,
-    Scan, ScanPage, Settles, ShardReader, Stage, Status, Twin,
+    Commit, Committed, Discard, Drive, Fault, Identity, MetaWrite, Register, Reply, Rows,
+    RowsRequest, Scan, ScanPage, Settles, ShardReader, Stage, Status, Twin,
 };
 use store::{Depth, Error, Nobody, Part, SetConfig, Store};
 use types::{DataId, Order};
 
 use crate::recount::walk;
 use crate::rig::{Rig, bucket, calm, content, delete, deployment, get, grant, key, put};
-use crate::uploads::{abort, complete, create, etag, files, now, part, parts, upload};
+use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
 
 /// A drive that answers until so many writes were made on all drives together.
 struct Fused {
@@ -267,6 +267,28 @@ async fn a_completion_cut_off_anywhere_is_old_or_new_and_can_be_asked_for_again(
             writes += 1;
         }
         assert!(writes > 20, "{then:?}: {writes} steps");
+    }
+}
+
+/// Fails if a row is finished that lists files which are gone.
+#[tokio::test(start_paused = true)]
+async fn a_completion_that_was_cut_off_shows_no_part_that_was_written_anew() {
+    for writes in 0..8 {
+        let case = Case::new().await;
+        let (store, _) = mortal(&case.rig, 2, writes, &[3]);
+        let done = complete(&store, "k", case.id, case.named.clone());
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), done).await;
+        drop(store);
+        case.rig.crash();
+        let (store, unheard) = (case.rig.store(3), &case.rig.twins[3]);
+        unheard.fail(Fault::Offline);
+        let again = try_part(&store, "k", case.id, 1, b"anew").await;
+        calm().await;
+        put(&store, "another", b"batch").await;
+        unheard.mend(Fault::Offline);
+        let shown: &[u8] = if again.is_ok() { b"old" } else { &case.whole };
+        let what = format!("after {writes} writes");
+        case.check(&store, &[shown], &what).await;
     }
 }
 
