@@ -1,7 +1,6 @@
 //! What a path holds, before anybody writes to it.
 
 use std::fmt;
-use std::io::ErrorKind;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
@@ -51,7 +50,7 @@ pub enum Found {
     /// A drive of ours whose identity is gone, damaged or of an unknown format.
     Damaged(&'static str),
     /// The operating system refuses to show it.
-    Unreadable(ErrorKind),
+    Unreadable(Errno),
 }
 
 impl fmt::Display for Found {
@@ -78,7 +77,7 @@ impl fmt::Display for Found {
                 write!(f, "not empty and not a drive of sarsen: it holds {entry:?}")
             }
             Self::Damaged(why) => f.write_str(why),
-            Self::Unreadable(kind) => write!(f, "cannot be read: {kind}"),
+            Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
         }
     }
 }
@@ -110,7 +109,7 @@ pub(super) fn examine(path: &Path) -> (Found, Option<Held>) {
             }),
         ),
         Ok((found, None)) => (found, None),
-        Err(errno) => (Found::Unreadable(errno.kind()), None),
+        Err(errno) => (Found::Unreadable(errno), None),
     }
 }
 
@@ -123,7 +122,7 @@ pub(super) fn open_root(path: &Path) -> Result<OwnedFd, Found> {
         Errno::NOTDIR => Found::Foreign {
             entry: String::new(),
         },
-        other => Found::Unreadable(other.kind()),
+        other => Found::Unreadable(other),
     })
 }
 

@@ -1,13 +1,13 @@
 //! What is at the directories of this node, and what of it may be used. Nothing is written here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use drive::{Formatted, Found, inspect};
+use rustix::io::Errno;
 use types::{DeploymentId, NodeId};
 
 use crate::config::Endpoint;
@@ -81,7 +81,7 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
     };
     let seen = side_by_side(named.iter().map(look_at).collect(), LOOK_WAIT);
     let seat = |((set, place, endpoint), seen): ((usize, usize, &Endpoint), Option<_>)| {
-        let (found, unfit) = seen.unwrap_or((Found::Unreadable(ErrorKind::TimedOut), None));
+        let (found, unfit) = seen.unwrap_or((Found::Unreadable(Errno::TIMEDOUT), None));
         NamedSeat {
             path: endpoint.path.clone(),
             pool: sets.get(set).map_or(0, |set| set.at.0),
