@@ -40,29 +40,37 @@ def links_are_cut_each_way_and_healed():
             equal([hears(speaker, listener) for speaker, listener in pairs], want, what)
 
 
-def writes_around_a_cut(size):
-    """The leader hears both ends of the link, so each keeps its slots."""
+def writes_around_a_cut(size, ends):
+    """Gossip goes around the link, so both ends keep their slots. `ends` chooses them."""
     with Lab(4, 4, network=True) as lab:
         lab.start()
-        bucket = lab.nodes[0].bucket()
-        one, two, _ = lab.others(lab.leader())
+        lab.healed()
+        one, two = ends(lab.leader(), *lab.others(lab.leader()))[:2]
         lab.network.cut(one, two)
         time.sleep(NOTICE_SECONDS)
         for writer, reader in [(one, two), (two, one)]:
+            bucket = writer.bucket()
             for number in range(20):
                 key, data = f"{writer.number}/{number}", bytes([number]) * size
                 writer.s3.put_object(Bucket=bucket, Key=key, Body=data)
                 equal(reader.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"{key} through {reader}")
                 writer.s3.delete_object(Bucket=bucket, Key=key)
+            reader.s3.delete_bucket(Bucket=bucket)
 
 
 @check
 @needs(4)
 def small_writes_go_around_a_lasting_cut():
-    writes_around_a_cut(4096)
+    writes_around_a_cut(4096, lambda leader, *others: others)
+
+
+@check
+@needs(4)
+def the_ledger_goes_around_a_lasting_cut():
+    writes_around_a_cut(4096, lambda *nodes: nodes)
 
 
 @check
 @needs(4)
 def large_writes_go_around_a_lasting_cut():
-    writes_around_a_cut(1 << 20)
+    writes_around_a_cut(1 << 20, lambda leader, *others: others)

@@ -124,7 +124,7 @@ impl Remains {
 
     /// All intent that this node knows of.
     pub fn state(&self) -> Arc<State> {
-        self.machine.view()
+        self.machine.view.state()
     }
 
     /// Whether node `me`, whose remains these are, may begin anew without the nodes that do not answer.

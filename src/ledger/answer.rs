@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use openraft::Vote;
 use openraft::error::RaftError;
+use openraft::{Entry, Vote};
 use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::ledger::Ledger;
+use crate::raft::TypeConfig;
 use crate::wire::{Reply, Request};
 
 /// How long an answer may take.
@@ -47,6 +48,16 @@ impl Ledger {
     async fn reply(&self, from: u64, request: Request) -> Result<Reply, Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         Ok(match request {
+            // They would pile up in front of Raft.
+            Request::Append(_)
+            | Request::Vote(_)
+            | Request::Snapshot(_)
+            | Request::Propose(_)
+            | Request::Barrier
+                if self.machine.lacks_drives() =>
+            {
+                return Err(Error::Refused("this node lacks drives for the ledger"));
+            }
             Request::Append(request) => {
                 own(&request.vote, from)?;
                 let appended = self.raft.append_entries(request).await;
@@ -78,8 +89,19 @@ impl Ledger {
                 let committed = self.committed_here().await;
                 Reply::Barrier(committed.ok_or(Error::Refused("this node does not lead"))?)
             }
+            Request::ProposeThrough(command) => {
+                let written = timeout(ANSWER_WAIT, self.write_at_leader(&command)).await;
+                let written = written.map_err(|error| failed(&error))?;
+                let applied = written.map_err(|error| failed(&error))?;
+                Reply::Propose(applied.ok_or(Error::NoMajority)?)
+            }
+            Request::BarrierThrough => {
+                let committed = timeout(ANSWER_WAIT, self.committed()).await;
+                Reply::Barrier(committed.ok().flatten().ok_or(Error::NoMajority)?)
+            }
+            Request::Lend(after) => Reply::Lend(self.lend(after)?),
             Request::Reach(index) => {
-                let reached = timeout(ANSWER_WAIT, self.machine.reach(index)).await;
+                let reached = timeout(ANSWER_WAIT, self.reach(index)).await;
                 reached.map_err(|error| failed(&error))?;
                 Reply::Reach
             }
@@ -94,6 +116,13 @@ impl Ledger {
                 }
             }
         })
+    }
+
+    fn lend(&self, after: u64) -> Result<Vec<Entry<TypeConfig>>, Error> {
+        let (applied, _) = self.machine.last();
+        let entries = applied.map(|applied| self.log.committed_after(after, applied));
+        let entries = entries.filter(|entries| !entries.is_empty());
+        entries.ok_or(Error::Refused("this node does not have the next entry"))
     }
 }
 

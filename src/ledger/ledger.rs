@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use crate::answered::{Applied, Outcome};
 use crate::command::Command;
+use crate::detour::Detour;
 use crate::error::{Error, ProposeError};
 use crate::mirror::{Mirror, Others};
 use crate::raft::{LogStore, Machine, TypeConfig, is_newcomer, open};
@@ -43,7 +44,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 /// The pause between two questions whether there is news.
 const HEAR_EVERY: Duration = Duration::from_secs(1);
 /// The pause before something is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Among several nodes: a leader that no majority answered for so long may have a successor.
 const LEASE: Duration = Duration::from_millis(800);
 
@@ -112,7 +113,8 @@ pub struct Ledger {
     mint: Mint,
     keyring_root: Zeroizing<[u8; 32]>,
     wire: Arc<dyn Wire>,
-    live: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
+    pub(crate) live: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
+    pub(crate) detour: Detour,
     /// Whether this node may have forgotten what it promised: then it has no vote.
     pub(crate) newcomer: AtomicBool,
     /// Counts those who asked for a barrier.
@@ -154,8 +156,8 @@ impl Ledger {
         let mut raft_config = raft_config(alone, config.snapshot_every)?;
         // One that may have forgotten what it promised does not ask for votes either.
         raft_config.enable_elect = !newcomer;
-        let view = machine.clone();
-        let wire = Stamped::new(config.wire, move || view.view().generation);
+        let view = Arc::clone(&machine.view);
+        let wire = Stamped::new(config.wire, move || view.state().generation);
         let wire: Arc<dyn Wire> = Arc::new(wire);
         let links = Links(Arc::clone(&wire));
         let raft = Raft::new(
@@ -185,6 +187,7 @@ impl Ledger {
             mint: Mint::new(config.secret.derive("sarsen 2026-12-18 sessions v1")),
             wire,
             live: config.live,
+            detour: Detour::default(),
             newcomer: AtomicBool::new(newcomer),
             barriers: AtomicU64::new(0),
             reached: tokio::sync::Mutex::new(0),
@@ -249,7 +252,7 @@ impl Ledger {
                 return applied.ok_or_else(|| unavailable("this node does not lead"));
             }
             let applied = self.write_anywhere(command).await?;
-            self.machine.reach(applied.index).await;
+            self.reach(applied.index).await;
             Ok(applied)
         };
         let made = timeout(PROPOSE_WAIT, made).await;
@@ -279,23 +282,39 @@ impl Ledger {
         let unavailable = |error: getrandom::Error| ProposeError::Unavailable(error.to_string());
         let command = Command::Once {
             id: getrandom::u64().map_err(unavailable)?,
-            since: *self.machine.applied().borrow(),
+            since: *self.changes().borrow(),
             command: Box::new(command),
         };
-        loop {
-            if let Err(fatal) = &self.raft.metrics().borrow().running_state {
-                return Err(ProposeError::Unavailable(fatal.to_string()));
-            }
-            if let Some(leader) = self.leader() {
-                let applied = tokio::select! {
-                    applied = self.write_at(leader, &command) => applied?,
-                    () = self.deposed(leader) => None,
-                };
-                if let Some(applied) = applied {
+        let straight = async {
+            loop {
+                if let Some(applied) = self.write_at_leader(&command).await? {
                     return Ok(applied);
                 }
+                sleep(RETRY_PAUSE).await;
             }
-            sleep(RETRY_PAUSE).await;
+        };
+        let around = Request::ProposeThrough(command.clone());
+        let applied = |reply| match reply {
+            Reply::Propose(applied) => Some(Ok(applied)),
+            _ => None,
+        };
+        self.either_way(straight, &around, applied).await
+    }
+
+    /// One attempt at whoever leads. `None` if it may be made yet, or not.
+    pub(crate) async fn write_at_leader(
+        &self,
+        command: &Command,
+    ) -> Result<Option<Applied>, ProposeError> {
+        if let Err(fatal) = &self.raft.metrics().borrow().running_state {
+            return Err(ProposeError::Unavailable(fatal.to_string()));
+        }
+        let Some(leader) = self.leader() else {
+            return Ok(None);
+        };
+        tokio::select! {
+            applied = self.write_at(leader, command) => applied,
+            () = self.deposed(leader) => Ok(None),
         }
     }
 
@@ -351,6 +370,7 @@ impl Ledger {
     pub fn lagging(&self) -> BoxFuture<'_, Vec<String>> {
         // The view shows an entry a moment before that counts as applied; the log has it before both.
         let index = self.log.last().map_or(0, |last| last.index);
+        let index = index.max(*self.changes().borrow());
         let mut asked = Vec::new();
         for (&node, config) in &self.nodes {
             if node != self.node && !self.left.contains(&node) && self.has_begun(node) {
@@ -377,15 +397,11 @@ impl Ledger {
         let turn = self.barriers.fetch_add(1, Ordering::SeqCst) + 1;
         let reach = async {
             let mut reached = self.reached.lock().await;
-            while *reached < turn {
+            if *reached < turn {
                 let (waiting, now) = (self.barriers.load(Ordering::SeqCst), Instant::now());
-                if let Some(index) = self.committed().await {
-                    self.machine.reach(index).await;
-                    *reached = waiting;
-                    *self.current.lock() = now;
-                } else {
-                    sleep(RETRY_PAUSE).await;
-                }
+                self.reach(self.committed_anyhow().await).await;
+                *reached = waiting;
+                *self.current.lock() = now;
             }
         };
         timeout(BARRIER_WAIT, reach)
@@ -393,8 +409,26 @@ impl Ledger {
             .map_err(|_| Error::NoMajority)
     }
 
+    /// The last entry that is committed, as soon as anybody tells.
+    async fn committed_anyhow(&self) -> u64 {
+        let straight = async {
+            loop {
+                if let Some(index) = self.committed().await {
+                    return index;
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let index = |reply| match reply {
+            Reply::Barrier(index) => Some(index),
+            _ => None,
+        };
+        self.either_way(straight, &Request::BarrierThrough, index)
+            .await
+    }
+
     /// The last entry that is committed, from whoever leads.
-    async fn committed(&self) -> Option<u64> {
+    pub(crate) async fn committed(&self) -> Option<u64> {
         let leader = self.leader()?;
         if leader == self.node {
             return self.committed_here().await;
@@ -418,7 +452,7 @@ impl Ledger {
 
     /// All intent, as of the last entry applied here. Cheap.
     pub fn view(&self) -> Arc<State> {
-        self.machine.view()
+        self.machine.view.state()
     }
 
     /// For how long the view may have missed changes: a node that is cut off does not hear of them.
@@ -441,7 +475,7 @@ impl Ledger {
 
     /// The last entry that the view holds, now and from now on.
     pub fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
-        self.machine.applied()
+        self.machine.view.applied()
     }
 
     /// Whether this node leads, and a majority said so lately.
@@ -455,7 +489,9 @@ impl Ledger {
         let metrics = metrics.borrow();
         let leader = metrics.current_leader?;
         let acknowledged = metrics.millis_since_quorum_ack;
+        // What Raft said last stays as it is while that stands still.
         let leads = metrics.state == ServerState::Leader
+            && !self.machine.lacks_drives()
             && acknowledged.is_some_and(|ago| u128::from(ago) < LEASE.as_millis());
         (leader != self.node || leads).then_some(leader)
     }

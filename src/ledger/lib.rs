@@ -9,6 +9,7 @@ mod backup;
 mod buckets;
 mod command;
 mod credential;
+mod detour;
 mod error;
 mod identities;
 mod keys;
@@ -25,6 +26,7 @@ mod settings;
 mod shared;
 mod snapshot;
 mod state;
+mod view;
 mod voters;
 mod wire;
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,12 +97,16 @@ pub(crate) struct Mirror {
     sequence: u64,
     /// Whether a majority knows from where the sequence counts.
     opened: bool,
-    /// Drives that this began with when there were no records: they took all there are, whether or not they
-    /// have a vote on objects yet.
-    trusted: BTreeSet<DriveId>,
+    /// All that is durable. Drives that are replaced get it from here, however many they are.
+    newest: Newest,
     /// Whether a write waits for drives that are away.
     patient: bool,
+    /// Whether one does so now.
+    pub(crate) lacks_drives: Arc<AtomicBool>,
 }
+
+/// Of each record the newest, with its sequence, by what it is stored under.
+type Newest = BTreeMap<Bytes, (u64, Vec<u8>)>;
 
 /// Records by name.
 pub(crate) type Records = BTreeMap<String, Vec<u8>>;
@@ -110,23 +115,18 @@ pub(crate) type Records = BTreeMap<String, Vec<u8>>;
 struct Copies {
     /// All of each drive that answers.
     scans: Vec<Result<Vec<Stored>, drive::Error>>,
-    /// Of each record the newest, with its sequence.
-    newest: BTreeMap<Bytes, (u64, Vec<u8>)>,
+    newest: Newest,
 }
 
 impl Copies {
     /// Reads them all. Fails if something newer may be where nobody answers.
-    async fn read(
-        drives: &[Arc<dyn Drive>],
-        sealer: &Sealer,
-        wait: Duration,
-    ) -> Result<Self, Error> {
-        let scans = scan_within(drives, PREFIX, wait).await;
+    async fn read(drives: &[Arc<dyn Drive>], sealer: &Sealer) -> Result<Self, Error> {
+        let scans = scan_all(drives, PREFIX).await;
         let answered = scans.iter().filter(|scan| scan.is_ok()).count();
         if answered <= drives.len() / 2 {
             return Err(Error::TooFewDrives);
         }
-        let mut newest: BTreeMap<Bytes, (u64, Vec<u8>)> = BTreeMap::new();
+        let mut newest = Newest::new();
         let (mut seen, mut opened) = (0, 0);
         for (name, record) in scans.iter().flatten().flatten() {
             seen += 1;
@@ -146,10 +146,8 @@ impl Copies {
 
     /// Whether nothing can be missing. A drive that is being rebuilt may have held what it lacks now: of
     /// those that hold what they ever took, as many must answer as meet every majority.
-    fn is_sound(&self, drives: &[Arc<dyn Drive>], trusted: &BTreeSet<DriveId>) -> bool {
-        let holds_all = |drive: &Arc<dyn Drive>| {
-            drive.status() != Status::Joining || trusted.contains(&drive.identity().drive)
-        };
+    fn is_sound(&self, drives: &[Arc<dyn Drive>]) -> bool {
+        let holds_all = |drive: &Arc<dyn Drive>| drive.status() != Status::Joining;
         let replies = drives.iter().zip(&self.scans);
         let sound = replies.filter(|(drive, scan)| scan.is_ok() && holds_all(drive));
         self.scans.iter().flatten().all(Vec::is_empty)
@@ -186,10 +184,10 @@ impl Mirror {
     ) -> Result<(Self, Records), Error> {
         let is_added = |drive: &Arc<dyn Drive>| added.contains(&drive.identity().drive);
         let (added, mut drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
-        let mut copies = Copies::read(&drives, &sealer, DAMAGE_WAIT).await?;
+        let mut copies = Copies::read(&drives, &sealer).await?;
         let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
         let sequence = sequences.max().unwrap_or(0) + AWAY_MAX;
-        match (copies.is_sound(&drives, &BTreeSet::new()), others) {
+        match (copies.is_sound(&drives), others) {
             (true, Others::None | Others::Know) => {}
             (false, Others::None) => return Err(Error::TooFewDrives),
             (false, Others::Know) | (_, Others::KnowMore) => {
@@ -199,28 +197,24 @@ impl Mirror {
         }
         copies.scans.extend(scan_all(&added, PREFIX).await);
         drives.extend(added);
-        let newest = &copies.newest;
-        let new = newest.is_empty();
-        let answering = drives.iter().zip(&copies.scans);
-        let answering = answering.filter(|(_, scan)| new && scan.is_ok());
-        let trusted = answering.map(|(drive, _)| drive.identity().drive).collect();
         let mirror = Self {
             drives,
             sealer,
             sequence,
             opened: sequence == AWAY_MAX,
-            trusted,
+            newest: copies.newest,
             patient: false,
+            lacks_drives: Arc::default(),
         };
         // A drive that does not take them is one of the minority until it is opened anew.
-        mirror.write_lacking(&copies).await?;
+        mirror.write_lacking(&copies.scans).await?;
         let name = |name: &Bytes| {
             String::from_utf8_lossy(name.get(PREFIX.len()..).unwrap_or_default()).into_owned()
         };
-        let records = newest
-            .iter()
-            .map(|(key, (_, content))| (name(key), content.clone()));
-        Ok((mirror, records.filter(|(name, _)| name != OPENED).collect()))
+        let records = mirror.newest.iter();
+        let records = records.map(|(key, (_, content))| (name(key), content.clone()));
+        let records = records.filter(|(name, _)| name != OPENED).collect();
+        Ok((mirror, records))
     }
 
     /// Removes every record, readable or not, and begins with none.
@@ -250,23 +244,22 @@ impl Mirror {
     /// away. Says which of them hold everything now.
     pub(crate) async fn make_good(&self) -> Result<Vec<DriveId>, Error> {
         // Nothing can be written meanwhile: what a drive cannot read now is for another time.
-        let copies = Copies::read(&self.drives, &self.sealer, Duration::ZERO).await?;
-        if !copies.is_sound(&self.drives, &self.trusted) {
-            return Err(Error::TooFewDrives);
-        }
-        self.write_lacking(&copies).await
+        let scans = scan_within(&self.drives, PREFIX, Duration::ZERO).await;
+        self.write_lacking(&scans).await
     }
 
     /// Says which of the drives hold everything then.
-    async fn write_lacking(&self, copies: &Copies) -> Result<Vec<DriveId>, Error> {
-        let Copies { scans, newest } = copies;
+    async fn write_lacking(
+        &self,
+        scans: &[Result<Vec<Stored>, drive::Error>],
+    ) -> Result<Vec<DriveId>, Error> {
         let mut whole = Vec::new();
         for (drive, scan) in self.drives.iter().zip(scans) {
             let Ok(scan) = scan else { continue };
             let copies: BTreeMap<&Bytes, &Bytes> =
                 scan.iter().map(|(name, copy)| (name, copy)).collect();
             let mut writes = Vec::new();
-            for (name, (sequence, content)) in newest {
+            for (name, (sequence, content)) in &self.newest {
                 let copy = copies
                     .get(name)
                     .and_then(|copy| self.sealer.open(name, copy));
@@ -320,6 +313,14 @@ impl Mirror {
             let reply = replies.next().await.ok_or(Error::TooFewDrives)?;
             done += usize::from(reply.is_ok());
         }
+        for (write, change) in writes.iter().zip(changes) {
+            match change.content.clone() {
+                Some(content) => self
+                    .newest
+                    .insert(write.key.clone(), (self.sequence, content)),
+                None => self.newest.remove(&write.key),
+            };
+        }
         let mut rest = Box::pin(async move { while replies.next().await.is_some() {} });
         if timeout(REST_WAIT, &mut rest).await.is_err() {
             // Each drive keeps the order of its requests, and counts those that it does not answer.
@@ -342,10 +343,13 @@ pub(crate) async fn write<'m>(
         if !due() {
             return Ok(None);
         }
-        match held.write(changes).await {
-            Err(Error::TooFewDrives) if held.patient => drop(held),
-            written => return written.map(|()| Some(held)),
+        let written = held.write(changes).await;
+        let waits = matches!(written, Err(Error::TooFewDrives)) && held.patient;
+        held.lacks_drives.store(waits, Ordering::Relaxed);
+        if !waits {
+            return written.map(|()| Some(held));
         }
+        drop(held);
         if !told {
             tracing::error!("the ledger waits for a majority of this node's drives");
             told = true;

@@ -14,23 +14,26 @@ use std::fmt::Debug;
 use std::io::Cursor;
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine, Snapshot};
 use openraft::{
-    AnyError, BasicNode, Entry, EntryPayload, LogId, Membership, OptionalSend, RaftLogReader,
+    AnyError, BasicNode, Entry, LogId, Membership, OptionalSend, RaftLogReader,
     RaftSnapshotBuilder, SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use types::DriveId;
 
-use crate::answered::{Answered, Applied, Outcome};
+use crate::answered::{Answered, Applied};
 use crate::command::Command;
 use crate::error::Error;
 use crate::mirror::{self, Change, Mirror, Records};
 use crate::snapshot::Stored;
 use crate::state::State;
+use crate::view::{Image, View};
+use crate::wire::MESSAGE_LEN_MAX;
 
 openraft::declare_raft_types!(
     /// The ledger's Raft.
@@ -150,6 +153,29 @@ impl LogStore {
         last.or(log.purged)
     }
 
+    /// Some of the entries behind `after`, up to one that was applied; none if the next one is not here.
+    pub(crate) fn committed_after(
+        &self,
+        after: u64,
+        applied: LogId<u64>,
+    ) -> Vec<Entry<TypeConfig>> {
+        let log = self.log.read();
+        // Entries that a snapshot has overtaken may never have been committed.
+        let last = log.entries.get(&applied.index);
+        if last.is_none_or(|last| last.log_id != applied) {
+            return Vec::new();
+        }
+        let mut len = 0;
+        let fits = |entry: &&Entry<TypeConfig>| {
+            let is_first = len == 0;
+            len += encode(entry).map_or(0, |bytes| bytes.len());
+            is_first || len <= MESSAGE_LEN_MAX
+        };
+        let indexes = after.saturating_add(1)..=applied.index;
+        let entries = indexes.map_while(|index| log.entries.get(&index));
+        entries.take_while(fits).cloned().collect()
+    }
+
     /// Removes entries from the drives, and writes what says so.
     async fn remove(&self, indexes: impl RangeBounds<u64>, note: Change) -> Result<(), Failure> {
         let remove = |(index, _): (&u64, _)| Change {
@@ -266,49 +292,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// What a snapshot holds.
-#[derive(Clone, Serialize, Deserialize, Default)]
-struct Image {
-    state: State,
-    last: Option<LogId<u64>>,
-    membership: StoredMembership<u64, BasicNode>,
-    #[serde(default)]
-    answered: Answered,
-}
-
-impl Image {
-    fn take(&mut self, index: u64, command: &Command) -> Applied {
-        let Command::Once { id, since, command } = command else {
-            let outcome = self.state.apply(index, command).into();
-            return Applied { index, outcome };
-        };
-        if let Some(applied) = self.answered.find(*id, *since, index) {
-            return applied;
-        }
-        let outcome = self.state.apply(index, command).into();
-        let applied = Applied { index, outcome };
-        self.answered.keep(*id, applied.clone());
-        applied
-    }
-
-    fn index(&self) -> u64 {
-        self.last.map_or(0, |last| last.index)
-    }
-}
-
 /// The state machine: every node's view.
 #[derive(Clone)]
 pub(crate) struct Machine {
     mirror: Arc<Mutex<Mirror>>,
     image: Arc<RwLock<Image>>,
-    view: Arc<RwLock<Arc<State>>>,
+    pub(crate) view: Arc<View>,
     stored: Arc<RwLock<Option<Stored>>>,
-    /// The last entry that the view holds.
-    applied: Arc<watch::Sender<u64>>,
+    lacks_drives: Arc<AtomicBool>,
 }
 
 impl Machine {
-    fn new(mirror: Arc<Mutex<Mirror>>, records: &Records) -> Result<Self, Error> {
+    fn new(mirror: Mirror, records: &Records) -> Result<Self, Error> {
         let lacks = |_| Error::Lacks("its snapshot");
         let stored: Option<Stored> = records
             .get(SNAPSHOT)
@@ -319,36 +314,29 @@ impl Machine {
             Some(stored) => serde_json::from_slice(&stored.image).map_err(lacks)?,
             None => Image::default(),
         };
-        let view = Arc::new(RwLock::new(Arc::new(image.state.clone())));
         Ok(Self {
-            mirror,
-            applied: Arc::new(watch::Sender::new(image.index())),
+            lacks_drives: Arc::clone(&mirror.lacks_drives),
+            mirror: Arc::new(Mutex::new(mirror)),
+            view: Arc::new(View::new(&image)),
             image: Arc::new(RwLock::new(image)),
-            view,
             stored: Arc::new(RwLock::new(stored)),
         })
     }
 
-    /// The state, as of the last entry applied here.
-    pub(crate) fn view(&self) -> Arc<State> {
-        Arc::clone(&self.view.read())
+    /// Whether Raft stands still, since too few drives take what it writes.
+    pub(crate) fn lacks_drives(&self) -> bool {
+        self.lacks_drives.load(Ordering::Relaxed)
+    }
+
+    /// See [`View::borrow`].
+    pub(crate) fn borrow(&self, generation: u16, entries: &[Entry<TypeConfig>]) {
+        self.view.borrow(&self.image.read(), generation, entries);
     }
 
     /// The last entry applied here, and the state as of then.
     pub(crate) fn state(&self) -> (u64, State) {
         let image = self.image.read();
         (image.index(), image.state.clone())
-    }
-
-    /// The last entry that the view holds, now and from now on.
-    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
-        self.applied.subscribe()
-    }
-
-    /// Waits until the view holds the entry.
-    pub(crate) async fn reach(&self, index: u64) {
-        // It cannot fail: this machine has the sender.
-        let _ = self.applied().wait_for(|applied| *applied >= index).await;
     }
 
     /// The last entry applied here, and the members as of then.
@@ -393,11 +381,6 @@ impl Machine {
         mirror::write(&self.mirror, &[note], || true)
             .await
             .map(drop)
-    }
-
-    fn show(&self, image: &Image) {
-        *self.view.write() = Arc::new(image.state.clone());
-        self.applied.send_replace(image.index());
     }
 
     /// Gives every drive that answers the records that it lacks. Says which hold all of them.
@@ -457,22 +440,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I::IntoIter: OptionalSend,
     {
         let mut image = self.image.write();
-        let mut results = Vec::new();
-        for entry in entries {
-            let index = entry.log_id.index;
-            image.last = Some(entry.log_id);
-            let outcome = Outcome::Made;
-            results.push(match &entry.payload {
-                EntryPayload::Blank => Applied { index, outcome },
-                EntryPayload::Normal(command) => image.take(index, command),
-                EntryPayload::Membership(membership) => {
-                    let membership = membership.clone();
-                    image.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Applied { index, outcome }
-                }
-            });
-        }
-        self.show(&image);
+        let results = entries.into_iter().map(|entry| image.apply(&entry));
+        let results = results.collect();
+        self.view.follow(&image);
         Ok(results)
     }
 
@@ -500,7 +470,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         .await?;
         let mut current = self.image.write();
         *current = image;
-        self.show(&current);
+        self.view.follow(&current);
         Ok(())
     }
 
@@ -522,11 +492,9 @@ pub(crate) fn is_newcomer(records: &Records) -> bool {
 
 /// Opens log and state machine on the same records.
 pub(crate) fn open(mirror: Mirror, records: &Records) -> Result<(LogStore, Machine), Error> {
-    let mirror = Arc::new(Mutex::new(mirror));
-    Ok((
-        LogStore::new(Arc::clone(&mirror), records)?,
-        Machine::new(mirror, records)?,
-    ))
+    let machine = Machine::new(mirror, records)?;
+    let log = LogStore::new(Arc::clone(&machine.mirror), records)?;
+    Ok((log, machine))
 }
 
 #[cfg(test)]

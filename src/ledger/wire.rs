@@ -14,7 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, LogId};
+use openraft::{BasicNode, Entry, LogId};
 use serde::{Deserialize, Serialize};
 
 use crate::answered::Applied;
@@ -22,7 +22,7 @@ use crate::command::Command;
 use crate::raft::TypeConfig;
 
 /// Entries in one message are halved as long as it is longer.
-const MESSAGE_LEN_MAX: usize = 3 << 20;
+pub(crate) const MESSAGE_LEN_MAX: usize = 3 << 20;
 /// How long Raft leaves a node alone that cannot be reached.
 const UNREACHED_PAUSE: Duration = Duration::from_millis(200);
 
@@ -88,6 +88,12 @@ pub(crate) enum Request {
     Propose(Command),
     /// The leader is to say which entry is committed by now.
     Barrier,
+    /// Any node is to have the leader make this change, and answer as that one does.
+    ProposeThrough(Command),
+    /// Any node is to ask the leader for a barrier, and answer as that one does.
+    BarrierThrough,
+    /// Entries behind this one that are committed.
+    Lend(u64),
     /// To be answered as soon as the node's view holds this entry.
     Reach(u64),
     /// What the node knows of a ledger.
@@ -102,6 +108,7 @@ pub(crate) enum Reply {
     Snapshot(Result<InstallSnapshotResponse<u64>, InstallSnapshotError>),
     Propose(Applied),
     Barrier(u64),
+    Lend(Vec<Entry<TypeConfig>>),
     Reach,
     Meet {
         /// Whether it ever had a leader.

@@ -127,7 +127,7 @@ impl Cut<Machine> {
     /// What was applied since the snapshot is applied again from the log.
     async fn cut(&self) {
         let (mirror, records) = self.1.start().await;
-        let started = Machine::new(Arc::new(Mutex::new(mirror)), &records).unwrap();
+        let started = Machine::new(mirror, &records).unwrap();
         let [found, held] =
             [&started, &self.0].map(|it| it.stored.read().as_ref().map(|it| it.write().unwrap()));
         assert_eq!(found, held);

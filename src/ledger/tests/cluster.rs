@@ -9,6 +9,7 @@ mod net;
 
 use std::time::{Duration, Instant};
 
+use drive::Fault;
 use futures_util::future::join_all;
 use ledger::{Command, Grant, ProposeError, Refusal};
 use net::{Cluster, create};
@@ -97,6 +98,55 @@ async fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
         let ledger = cluster.ledger(node);
         ledger.barrier().await.unwrap();
         assert_eq!(ledger.view().buckets.len(), 3, "node {node}");
+    }
+}
+
+/// Changes go through each node, and this one shows them.
+async fn takes_part(cluster: &Cluster, node: u64) {
+    let ledger = cluster.ledger(node);
+    for through in cluster.others(&[]) {
+        let name = format!("through-{through}");
+        let made = cluster.ledger(through).propose(create(&name)).await;
+        made.unwrap();
+        ledger.barrier().await.unwrap();
+        assert!(ledger.view().buckets.contains_key(&name));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_does_not_reach_the_leader_goes_through_another() {
+    let cluster = Cluster::form(4).await;
+    sleep(SOON).await;
+    let leader = cluster.leader().await;
+    let apart = cluster.others(&[leader])[0];
+    cluster.cut_link(leader, apart);
+    takes_part(&cluster, apart).await;
+    sleep(SOON).await;
+    assert!(cluster.ledger(apart).age() < Duration::from_secs(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_drives_serves_on_and_gives_new_ones_all() {
+    for leads in [true, false] {
+        let cluster = Cluster::form(3).await;
+        sleep(SOON).await;
+        let leader = cluster.leader().await;
+        let node = if leads { leader } else { leader % 3 + 1 };
+        let (twins, ledger) = (cluster.twins(node), cluster.ledger(node));
+        twins.iter().for_each(|twin| twin.fail(Fault::Offline));
+        takes_part(&cluster, node).await;
+        assert!(!ledger.leads());
+        cluster.wipe(node);
+        twins.iter().for_each(|twin| twin.mend(Fault::Offline));
+        sleep(SOON).await;
+        assert_eq!(ledger.make_copies_good().await.unwrap().len(), 3);
+        // It has a vote and all entries: with it, a change needs only one more.
+        let others = cluster.others(&[node]);
+        cluster.crash(others[0]).await;
+        cluster.crash(node).await;
+        cluster.start(node).await;
+        cluster.ledger(node).propose(create("later")).await.unwrap();
+        assert_eq!(cluster.ledger(node).view().buckets.len(), 4);
     }
 }
 

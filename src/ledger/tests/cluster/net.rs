@@ -28,6 +28,8 @@ struct Net {
     ledgers: Mutex<BTreeMap<u64, Arc<Ledger>>>,
     /// Nodes whose messages get lost.
     cut: Mutex<BTreeSet<u64>>,
+    /// Two nodes that do not hear each other.
+    link: Mutex<BTreeSet<u64>>,
     /// A node that does not hear some answers to long requests, and how many are still to be lost.
     deaf: Mutex<u64>,
     lose: AtomicU32,
@@ -38,7 +40,7 @@ struct Net {
 impl Net {
     fn joins(&self, one: u64, other: u64) -> bool {
         let cut = self.cut.lock();
-        !cut.contains(&one) && !cut.contains(&other)
+        !cut.contains(&one) && !cut.contains(&other) && *self.link.lock() != [one, other].into()
     }
 
     fn living(&self) -> Vec<u64> {
@@ -215,6 +217,14 @@ impl Cluster {
 
     pub(crate) fn cut(&self, node: u64) {
         self.net.cut.lock().insert(node);
+    }
+
+    pub(crate) fn cut_link(&self, one: u64, other: u64) {
+        *self.net.link.lock() = [one, other].into();
+    }
+
+    pub(crate) fn twins(&self, node: u64) -> &[Twin] {
+        &self.drives[&node]
     }
 
     pub(crate) fn mend(&self, node: u64) {
