@@ -4,17 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ledger::State;
-use members::Members;
+use members::{Facts, Members};
 use placement::Holder;
 use types::NodeId;
 
 use crate::cluster::ties::Voice;
 use crate::form::Formed;
 
+/// A node that has not reached the ledger for longer, and lacks more entries, knows neither new buckets nor its own leases.
+const UNHEARD_S_MAX: u64 = 10;
+const LAG_MAX: u64 = 50;
+
 /// Grants slots as long as this node leads the ledger. Never ends.
 pub(crate) async fn run(voice: Arc<Voice>) {
     let (ledger, changes) = (Arc::clone(&voice.ledger), voice.members.changes());
-    let holders = move || serving(&voice.members, &in_use(&voice.formed, &voice.ledger.view()));
+    let holders = move || {
+        let nodes = in_use(&voice.formed, &voice.ledger.view());
+        serving(&voice.members, &nodes, *voice.ledger.changes().borrow())
+    };
     upkeep::grant_slots(ledger, holders, changes).await;
 }
 
@@ -27,10 +34,13 @@ fn in_use(formed: &Formed, state: &State) -> BTreeSet<NodeId> {
 }
 
 /// The processes that may hold slots.
-fn serving(members: &Members, nodes: &BTreeSet<NodeId>) -> Vec<Holder> {
+fn serving(members: &Members, nodes: &BTreeSet<NodeId>, applied: u64) -> Vec<Holder> {
+    let follows =
+        |facts: &Facts| facts.unheard_s <= UNHEARD_S_MAX || facts.applied + LAG_MAX >= applied;
     let mut serving: Vec<Holder> = members
         .living()
         .filter(|member| member.facts.serves && nodes.contains(&member.node))
+        .filter(|member| follows(&member.facts))
         .map(|member| (member.node, member.start))
         .collect();
     serving.sort_unstable();
