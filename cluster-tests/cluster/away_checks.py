@@ -1,5 +1,8 @@
 """A node is away: the others go on, and it is made whole when it returns."""
 
+import contextlib
+import http.client
+import shutil
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -8,8 +11,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from any_node_checks import names
 from damage_checks import fill, verify
-from harness import body, check, equal, refused
-from lab import Node
+from harness import MIB, body, check, equal, refused, sign, soon
+from lab import Lab, Node
 from load import IMPATIENT
 from plan import needs
 from repair_checks import census
@@ -151,6 +154,60 @@ def what_is_deleted_while_a_node_is_away_never_returns(lab, plan):
     other.kill()
     nothing_returned(lab, buckets, keys, f"without {other}")
     other.start()
+
+
+@check
+@needs(4)
+def a_node_with_one_drive_of_two_serves_and_takes_a_new_one():
+    """It cannot keep the ledger's entries any more, and borrows them."""
+    with Lab(4, 2) as lab:
+        lab.start()
+        stored = [fill(lab.nodes[0], 10)]
+        lab.healed()
+        lame, other = lab.leader(), lab.others(lab.leader())[0]
+        shutil.rmtree(lame.drives[1])
+        stored += [fill(node, 10) for node in (other, lame)]
+        equal("waits for a majority of this node's drives" in lame.log.read_text(), True, "it says what it lacks")
+        for bucket, want in stored:
+            verify(lame, bucket, want, "with one drive")
+        lame.drives[1].mkdir()
+        soon("the new drive votes", lambda: "rebuilt: the drive votes" in lame.log.read_text(), 60)
+        lab.healed()
+        # Without another node the ledger needs this one.
+        other.kill()
+        stored.append(fill(lame, 10))
+        other.start()
+        whole_without(lab, lame, stored, "with a new drive")
+
+
+@check
+@needs(4)
+def slow_transfers_outlive_the_restarts_of_other_nodes(lab):
+    """Without a second try: an upload needs the drives that it began with, a download any twelve."""
+    door, *others = lab.nodes
+    bucket, data = door.bucket(), body("slow", 48 * MIB)
+    with contextlib.closing(http.client.HTTPConnection(door.host, door.port, timeout=30)) as connection:
+        path = f"/{bucket}/slow"
+        headers = sign("PUT", door.address, path, "", {"content-length": str(len(data))}, data)
+        connection.request("PUT", path, data[:24 * MIB], headers)
+        others[0].process.terminate()
+        # Longer than a node takes to leave that nobody needs.
+        time.sleep(4)
+        connection.send(data[24 * MIB:])
+        equal(connection.getresponse().status, 200, "the upload")
+    others[0].process.wait(30)
+    others[0].start()
+    # Under the code for all drives again.
+    lab.healed()
+    door.s3.put_object(Bucket=bucket, Key="slow", Body=data)
+    download, got = door.s3.get_object(Bucket=bucket, Key="slow")["Body"], b""
+    for node in others[:2]:
+        lab.spare(node)
+        node.kill()
+        got += download.read(12 * MIB)
+        node.start()
+        lab.healed()
+    equal(got + download.read() == data, True, "the download")
 
 
 @check

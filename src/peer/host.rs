@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 use types::NodeId;
@@ -87,6 +88,8 @@ pub struct Host {
     services: RwLock<BTreeMap<Service, Arc<dyn Answers>>>,
     seats: RwLock<BTreeMap<SeatId, Arc<dyn Drive>>>,
     pub(crate) streams: Streams,
+    /// Each shard file that another node writes here has a receiver.
+    pub(crate) staging: watch::Sender<()>,
     withdrawn: AtomicBool,
 }
 
@@ -98,6 +101,7 @@ impl Host {
             services: RwLock::default(),
             seats: RwLock::default(),
             streams: Streams::default(),
+            staging: watch::Sender::default(),
             withdrawn: AtomicBool::new(false),
         })
     }
@@ -116,6 +120,11 @@ impl Host {
     /// What they began goes on.
     pub fn withdraw(&self) {
         self.withdrawn.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns when no other node writes a shard file here.
+    pub async fn staged(&self) {
+        self.staging.closed().await;
     }
 
     pub(crate) fn service(&self, service: Service) -> Option<Arc<dyn Answers>> {

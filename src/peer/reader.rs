@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use drive::{Error, Reply, ShardRead, ShardReader};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use types::DataId;
 
@@ -21,8 +22,13 @@ const READ_WITHIN: Duration = Duration::from_secs(10);
 /// Longer reads are made in pieces.
 const PIECE_LEN_MAX: usize = 2 << 20;
 
-/// Shard files that stay on the other node as long as this lives.
-pub(crate) struct RemoteReader(Result<Arc<Held>, Error>);
+/// Shard files that stay on the other node as long as this lives. A long read outlives restarts of that node: then they are
+/// held anew, if they are still there.
+pub(crate) struct RemoteReader {
+    seat: Arc<RemoteSeat>,
+    files: Arc<[DataId]>,
+    held: Mutex<Option<Arc<Held>>>,
+}
 
 struct Held {
     seat: Arc<RemoteSeat>,
@@ -39,26 +45,43 @@ impl Drop for Held {
 
 impl RemoteReader {
     /// Begins at once, and waits for nothing. What is asked of the node afterwards finds the files held.
-    pub(crate) fn begin(seat: &Arc<RemoteSeat>, files: &[DataId]) -> Self {
-        let hold = |to| {
-            let conversation = seat.node.conversation();
-            let hold = wire::HoldRequest {
-                to: Some(wire::Addressee { votes: false, ..to }),
-                files: codec::files(files),
-            };
-            let number = conversation.tell(Question::Hold(hold));
-            let number = number.map_err(|refused| seat.error(&refused))?;
-            Ok(Arc::new(Held {
-                seat: Arc::clone(seat),
-                conversation,
-                number,
-            }))
-        };
-        Self(seat.addressee().and_then(hold))
+    pub(crate) fn begin(seat: &Arc<RemoteSeat>, files: Arc<[DataId]>) -> Self {
+        Self {
+            held: Mutex::new(Held::begin(seat, &files).ok()),
+            seat: Arc::clone(seat),
+            files,
+        }
+    }
+
+    fn held(&self) -> Result<Arc<Held>, Error> {
+        let mut held = self.held.lock();
+        match held.as_ref().filter(|held| !held.conversation.has_ended()) {
+            Some(held) => Ok(Arc::clone(held)),
+            None => Ok(Arc::clone(
+                held.insert(Held::begin(&self.seat, &self.files)?),
+            )),
+        }
     }
 }
 
 impl Held {
+    fn begin(seat: &Arc<RemoteSeat>, files: &[DataId]) -> Result<Arc<Self>, Error> {
+        let hold = wire::HoldRequest {
+            to: Some(wire::Addressee {
+                votes: false,
+                ..seat.addressee()?
+            }),
+            files: codec::files(files),
+        };
+        let conversation = seat.node.conversation();
+        let number = conversation.tell(Question::Hold(hold));
+        Ok(Arc::new(Self {
+            number: number.map_err(|refused| seat.error(&refused))?,
+            seat: Arc::clone(seat),
+            conversation,
+        }))
+    }
+
     async fn piece(&self, read: ShardRead) -> Result<Bytes, Error> {
         let answers = self.conversation.ask(Question::Read(wire::ReadRequest {
             held: self.number,
@@ -90,7 +113,7 @@ impl Held {
 
 impl ShardReader for RemoteReader {
     fn read(&self, read: ShardRead) -> Reply<Bytes> {
-        let held = self.0.clone();
+        let held = self.held();
         Box::pin(async move {
             let answer = timeout(READ_WITHIN, held?.read(read)).await;
             answer.unwrap_or(Err(Error::Timeout))

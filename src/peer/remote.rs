@@ -302,7 +302,7 @@ impl Drive for RemoteDrive {
     }
 
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
-        Box::new(RemoteReader::begin(&self.seat, &files))
+        Box::new(RemoteReader::begin(&self.seat, files))
     }
 
     fn meta_write(&self, _: Vec<MetaWrite>) -> Reply<()> {

@@ -70,6 +70,7 @@ impl Session {
         let Some(Step::Begin(begin)) = steps.next().await?.and_then(|first| first.step) else {
             return Err(unreadable());
         };
+        let _staging = self.host.staging.subscribe();
         let seated = Seated::find(&self.host, begin.to)?;
         let data = begin.data.ok_or_else(unreadable)?.into();
         let stage = seated.drive.stage(data, register_of(&begin.register)?);

@@ -88,7 +88,7 @@ struct Asker {
 }
 
 impl Conversation {
-    fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.open.lock().ended
     }
 

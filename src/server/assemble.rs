@@ -168,7 +168,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
                 tracing::warn!(abandoned, "connections were still busy at the end");
             }
         }
-        () = stop.watch(drain, leave(begun.ties.as_ref()), tell) => {}
+        () = stop.watch(drain, leave(begun.ties.as_ref(), &config), tell) => {}
     }
     node.sources.told.audit.rest().await;
     chores.stop().await;
@@ -241,9 +241,9 @@ fn sources(
     Ok(Sources::new(scene, told, journal, steps))
 }
 
-async fn leave(ties: Option<&Ties>) {
+async fn leave(ties: Option<&Ties>, config: &Config) {
     if let Some(ties) = ties {
-        ties.leave().await;
+        ties.leave(config.limits.drain_wait).await;
     }
 }
 

@@ -110,8 +110,9 @@ pub(crate) struct Ties {
 }
 
 impl Ties {
-    /// Has others take over what they count on this node for, before it stops serving.
-    pub(crate) async fn leave(&self) {
+    /// Has others take over what they count on this node for, before it stops serving. Their uploads need its drives to
+    /// the end, and are given so long.
+    pub(crate) async fn leave(&self, uploads_wait: Duration) {
         self.voice.serve(false);
         let ledger = &self.voice.ledger;
         let (node, start) = (self.me.0.as_u64(), self.me.1.as_u64());
@@ -125,6 +126,9 @@ impl Ties {
         }
         self.host.withdraw();
         sleep(NEWS_TAKES).await;
+        if timeout(uploads_wait, self.host.staged()).await.is_err() {
+            tracing::warn!("uploads through other nodes go on without this one, if they can");
+        }
     }
 
     /// Ends all of it.
