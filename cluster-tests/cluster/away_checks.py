@@ -116,6 +116,16 @@ def a_node_with_new_disks_is_made_whole(lab, plan):
     returns_whole(lab, plan, "has new disks", Node.wipe)
 
 
+def delete_all(node, bucket, keys):
+    """In one request. Its entries fail one by one, which no SDK tries again: those for a node that has just died do."""
+    def delete(keys):
+        return node.s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys]}).get("Errors", [])
+
+    if errors := delete(keys):
+        print(f"       {len(errors)} of {len(keys)} are deleted again: {errors[0]['Code']}, {errors[0]['Message']}", flush=True)
+        equal(delete(error["Key"] for error in errors), [], "what is not deleted at the second try")
+
+
 def nothing_returned(lab, buckets, keys, what):
     """No living node shows anything in these buckets, nor gives any of these keys out."""
     for node in lab.alive():
@@ -142,7 +152,7 @@ def what_is_deleted_while_a_node_is_away_never_returns(lab, plan):
             versions.append((key, other.s3.delete_object(Bucket=versioned, Key=key)["VersionId"]))
         lab.healed()
         away.kill()
-        other.s3.delete_objects(Bucket=plain, Delete={"Objects": [{"Key": key} for key in keys]})
+        delete_all(other, plain, keys)
         for key, version in versions:
             other.s3.delete_object(Bucket=versioned, Key=key, VersionId=version)
         nothing_returned(lab, buckets, [], f"without {away}")

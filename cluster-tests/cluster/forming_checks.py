@@ -33,6 +33,11 @@ def says(node, pattern):
     print(f"       {node}: {lines()[0]}", flush=True)
 
 
+def asked(lab, odd, words):
+    """Another node that says this. Not all do: the odd one leaves as soon as most have answered."""
+    return next((node for node in lab.others(odd) if words in node.log.read_text()), None)
+
+
 def start_with_a_secret(lab):
     for node in lab.nodes:
         node.root["SARSEN_CLUSTER_SECRET"] = "5a" * 32
@@ -83,8 +88,7 @@ def stays_outside(plan, pattern, heard, everywhere=None, **wrong):
         odd.spawn()
         lab.start(*lab.others(odd))
         says(odd, pattern)
-        # It leaves as soon as most have answered.
-        soon(f"another node says {heard}", lambda: any(heard in node.log.read_text() for node in lab.others(odd)), SAYS_SECONDS)
+        soon(f"another node says {heard}", lambda: asked(lab, odd, heard), SAYS_SECONDS)
         equal(odd.is_alive() and odd.is_ready(), False, f"{odd} is ready")
         odd.kill()
         serves(lab, stored, f"{odd} was told something else")
@@ -123,7 +127,8 @@ def a_clock_that_is_hours_off_is_told_on_both_sides(plan):
         odd.spawn()
         lab.start(*lab.others(odd))
         says(odd, r"this node has a clock that is 10[78]\d\d s away from that of the others")
-        says(other, r"node 2 has a clock that is 10[78]\d\d s away from that of the others: it cannot join")
+        soon("a node that was asked says so", lambda: asked(lab, odd, "node 2 has a clock"), SAYS_SECONDS)
+        says(asked(lab, odd, "node 2 has a clock"), r"node 2 has a clock that is 10[78]\d\d s away from that of the others: it cannot join")
         odd.kill()
         odd.clock.set(0)
         odd.start()
