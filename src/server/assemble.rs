@@ -439,6 +439,12 @@ impl Chores {
         };
         ushers.spawn(rewrapper.run());
         ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
+        let stats = Arc::clone(upkeep.stats());
+        ushers.spawn(upkeep::renew_leases(
+            Arc::clone(&ledger),
+            Arc::clone(&store),
+            stats,
+        ));
         ushers.spawn(homes::keep(formed, ledger, store, drives));
         Self {
             upkeep,

@@ -83,6 +83,9 @@ impl ErasureSet {
         InFlight(Some(Flight::send(self, Some(pass), lease, parcel)))
             .acknowledged()
             .await?;
+        if head.kind == Kind::Tombstone {
+            self.counters.tombstone();
+        }
         Ok(head)
     }
 

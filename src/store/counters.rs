@@ -27,6 +27,7 @@ pub struct Counters {
     bad_shards: AtomicU64,
     repaired: AtomicU64,
     unrecoverable: AtomicU64,
+    tombstones: AtomicU64,
     watcher: OnceLock<Watcher>,
 }
 
@@ -46,6 +47,11 @@ impl Counters {
         self.unrecoverable.load(Ordering::Relaxed)
     }
 
+    /// Tombstones that this process has committed.
+    pub fn tombstones(&self) -> u64 {
+        self.tombstones.load(Ordering::Relaxed)
+    }
+
     /// Tells the first who asks for it of every visit from now on.
     pub fn watch(&self, watcher: impl Fn(&Visit<'_>) + Send + Sync + 'static) {
         self.watcher.get_or_init(|| Box::new(watcher));
@@ -63,6 +69,10 @@ impl Counters {
 
     pub(crate) fn repair(&self) {
         self.repaired.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn tombstone(&self) {
+        self.tombstones.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn lost(&self) {

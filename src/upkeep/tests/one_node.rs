@@ -1,22 +1,30 @@
-//! The end of a bucket, on one node with drives in memory.
+//! What needs store and ledger together, on one node with drives in memory.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drive::{Drive, Fault, Twin};
 use ledger::{ClusterSecret, Command, Ledger, LedgerConfig};
-use store::{NewUpload, Nobody, Properties, SetConfig, Store};
+use store::{Delete, Expect, NewUpload, Nobody, Properties, Put, SetConfig, Store, Versioning};
+use tokio::sync::watch;
 use tokio::time::sleep;
-use types::{DeploymentId, Epoch, Geometry, ObjectKey, Slot, StorageClass, Timestamp};
-use upkeep::delete_bucket;
+use types::{
+    BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, StartId, StorageClass, Timestamp,
+};
+use upkeep::{Follower, Pace, Upkeep, delete_bucket, renew_leases};
 
 fn drives(twins: &[Twin]) -> Vec<Arc<dyn Drive>> {
     let drive = |twin: &Twin| Arc::new(twin.clone()) as Arc<dyn Drive>;
     twins.iter().map(drive).collect()
 }
 
-fn store_on(twins: &[Twin], geometry: Geometry) -> Store {
+/// A ledger, and a store that holds all slots by it.
+async fn node_on(twins: &[Twin]) -> (Arc<Ledger>, Arc<Store>) {
     let deployment = DeploymentId::from_bytes([7; 16]);
+    let geometry = Geometry::new(2, 2).unwrap();
     let set = SetConfig {
         deployment,
         pool: 0,
@@ -25,21 +33,24 @@ fn store_on(twins: &[Twin], geometry: Geometry) -> Store {
         reduced: geometry,
         membership: Epoch::default(),
     };
-    let store = Store::new(deployment, vec![set], Arc::new(Nobody));
-    for slot in 0..Slot::COUNT {
-        store.grant(Slot::new(slot), Epoch::new(0, 1));
-    }
-    store
+    let store = Arc::new(Store::new(deployment, vec![set], Arc::new(Nobody)));
+    let config = LedgerConfig::alone(drives(twins), ClusterSecret::make().unwrap(), 1);
+    let ledger = Ledger::open(config).await.unwrap();
+    ledger.ready(Duration::from_secs(10)).await.unwrap();
+    let grant = Command::Grant { node: 1, start: 1 };
+    ledger.propose(grant).await.unwrap();
+    let mut follower = Follower::new(NodeId::new(1), StartId::new(1));
+    follower.tell(&ledger.view(), &store);
+    let told = watch::Sender::new(0);
+    tokio::spawn(follower.run(Arc::clone(&ledger), Arc::clone(&store), told));
+    (ledger, store)
 }
 
 /// Fails if uploads are given up while the bucket can still be opened again.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_is_gone_before_its_uploads_are() {
     let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
-    let store = store_on(&twins, Geometry::new(2, 2).unwrap());
-    let config = LedgerConfig::alone(drives(&twins), ClusterSecret::make().unwrap(), 1);
-    let ledger = Ledger::open(config).await.unwrap();
-    ledger.ready(Duration::from_secs(10)).await.unwrap();
+    let (ledger, store) = node_on(&twins).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
         created_ms: 1,
@@ -65,4 +76,34 @@ async fn a_bucket_is_gone_before_its_uploads_are() {
     deleted.unwrap();
     let left = store.upload(bucket, &key, upload).await;
     assert_eq!(left, Err(store::Error::NoSuchUpload));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_are_collected_without_a_restart() {
+    let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
+    let (ledger, store) = node_on(&twins).await;
+    let upkeep = Upkeep::start(Arc::clone(&store), Pace::default());
+    let stats = upkeep.stats();
+    tokio::spawn(renew_leases(ledger, Arc::clone(&store), Arc::clone(stats)));
+    let (bucket, now) = (BucketId::from_u64(1), Timestamp::from_millis(1));
+    let put = Put {
+        versioning: Versioning::Off,
+        expect: Expect::Anything,
+        size: 0,
+        class: StorageClass::Standard,
+        now,
+    };
+    let delete = Delete {
+        versioning: Versioning::Off,
+        version: None,
+        expect: Expect::Anything,
+        now,
+    };
+    for number in 0..10_000 {
+        let (key, mut body) = (ObjectKey::parse(&number.to_string()).unwrap(), Bytes::new());
+        store.put(bucket, &key, &put, &mut body).await.unwrap();
+        store.delete(bucket, &key, &delete).await.unwrap();
+    }
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!((stats.collected(), stats.healed()), (10_000, true));
 }
