@@ -2,14 +2,19 @@
 devices, so these checks need root and xfsprogs; what a drive's faults must lead to is asked of the server."""
 
 import contextlib
+import json
 import os
 import re
+import shutil
 import subprocess
 
 from botocore.exceptions import ClientError
 
+from admin_checks import admin
+from client_checks import client
 from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, refused, soon
-
+from pool_checks import order, settled
+from repair_checks import PUBLIC
 
 
 def run(command):
@@ -295,3 +300,32 @@ def swapped_drives_are_known_and_a_clone_is_refused():
         server.start()
         equal(logged(server, f"{second} holds the drive of its seat"), True, "the clone is the one that is refused")
         readable(server.client(), bucket, keys, "a drive is cloned over another")
+
+
+@check
+def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_fit():
+    server = Server(pools=(2, 2), variables=PUBLIC)
+    # Each pool has one disk for both of its drives.
+    _, second = pools = [server.drives[0].parent, server.drives[2].parent]
+    try:
+        for pool in pools:
+            run(f"truncate -s 2G {pool}.img; mkfs.xfs -qf {pool}.img")
+            mount(pool)
+            run(f"mkdir {pool}/drive1 {pool}/drive2")
+        with server:
+            s3 = server.client()
+            bucket = server.bucket(s3)
+            keys = {f"{number}": body(number, 2 * MIB) for number in range(80)}
+            for key, data in keys.items():
+                s3.put_object(Bucket=bucket, Key=key, Body=data)
+            soon("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
+            free = os.statvfs(second)
+            run(f"fallocate -l {free.f_bavail * free.f_frsize - 50 * MIB} {second}/other")
+            soon("slots leave it", lambda: int(re.search(r"(\d+) of 1024", order(server, "status"))[1]) > 800, 60)
+            client(server).refused("the other pools have room for", "admin", "decommission", "start", "mycluster1", "0")
+            settled(server)
+            readable(s3, bucket, keys, "moved")
+    finally:
+        for pool in pools:
+            subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
+        shutil.rmtree(server.home, ignore_errors=True)

@@ -26,6 +26,9 @@ pub trait Deployment: Insight {
     /// What its buckets held when they were counted last. `None` if they never were.
     fn inventory(&self) -> Asked<Option<Inventory>>;
 
+    /// Fails, and says why, if the other pools are known to lack the room for what this one holds.
+    fn may_drain(&self, pool: u16) -> Asked<Result<(), String>>;
+
     /// The keys that clients change at this moment, or wait to change.
     fn busy(&self) -> Asked<Vec<Busy>>;
 

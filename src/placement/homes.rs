@@ -2,6 +2,39 @@
 
 use types::Slot;
 
+/// Pools count as equally full of other things unless they differ by one part of their size in so many: what is stored is
+/// known only roughly.
+const ROUGHLY: u64 = 10;
+
+/// The bytes of a pool, without parity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Room {
+    /// Its size.
+    pub total: u64,
+    /// What is free.
+    pub free: u64,
+    /// About what its objects take. The rest is taken by other things.
+    pub stored: u64,
+}
+
+impl Room {
+    fn ours(&self) -> u64 {
+        self.free.saturating_add(self.stored).min(self.total)
+    }
+}
+
+/// What each pool has for objects: what is free there, and what they take already. With slots in this proportion all
+/// pools are full at the same time.
+pub fn space(rooms: &[Room]) -> Vec<u64> {
+    let thousandths = |room: &Room| (u128::from(room.ours()) * 1000).checked_div(room.total.into());
+    let parts = rooms.iter().filter_map(thousandths);
+    let spread = parts.clone().max().unwrap_or(0) - parts.min().unwrap_or(0);
+    match spread * u128::from(ROUGHLY) > 1000 {
+        true => rooms.iter().map(Room::ours).collect(),
+        false => rooms.iter().map(|room| room.total).collect(),
+    }
+}
+
 /// The home of each slot, a pool by its number: as many slots for each as its part of the `space` of all
 /// pools. A pool's slots lie scattered, so that every holder has some of each pool.
 pub fn homes(space: &[u64]) -> Vec<u16> {
@@ -81,6 +114,19 @@ mod tests {
                 .count()
         };
         (0..pools).map(|pool| count(pool) as i128).collect()
+    }
+
+    #[test]
+    fn what_other_things_take_is_no_space() {
+        let room = |total, free, stored| Room {
+            total,
+            free,
+            stored,
+        };
+        let (empty, out) = (room(100, 100, 0), Room::default());
+        assert_eq!(space(&[room(100, 10, 85), empty, out]), [100, 100, 0]);
+        assert_eq!(space(&[room(100, 10, 20), empty, out]), [30, 100, 0]);
+        assert_eq!(space(&[room(100, 31, 0), room(100, 30, 0)]), [100, 100]);
     }
 
     #[test]

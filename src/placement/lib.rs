@@ -15,7 +15,7 @@ mod spread;
 
 pub use ellipses::expand;
 pub use error::Error;
-pub use homes::{homes, moves};
+pub use homes::{Room, homes, moves, space};
 pub use locate::{Location, drive_of, locate, shard_on};
 pub use parity::{Classes, Parity};
 pub use pools::{Pool, pools};

@@ -445,7 +445,13 @@ impl Chores {
             Arc::clone(&store),
             stats,
         ));
-        ushers.spawn(homes::keep(formed, ledger, store, drives));
+        ushers.spawn(homes::keep(
+            formed,
+            ledger,
+            store,
+            drives,
+            inventory.clone(),
+        ));
         Self {
             upkeep,
             ushers,

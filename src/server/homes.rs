@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledger::{Command, Ledger, PoolChange, ProposeError, State};
+use ledger::{Command, Ledger, PoolChange, Pools, ProposeError, State};
 use members::DriveFact;
+use placement::Room;
 use store::Store;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use types::Slot;
 use upkeep::relocate;
@@ -14,40 +16,95 @@ use upkeep::relocate;
 use crate::cluster::clock_ms;
 use crate::config::PoolOrder;
 use crate::form::{Formed, Set};
+use crate::inventory::Inventory;
 use crate::seat::Seat;
+use crate::this_node::{ThisNode, all_drives};
 
 /// How long after a pass that moved nothing, because a drive is away or an upload is open, for instance.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(20);
 /// How often it is looked whether something is to be moved.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A pool is nearly full when less than one part in so many is free.
+const NEARLY_FULL: u64 = 20;
+/// Slots leave such a pool unasked if as many of them are better off elsewhere.
+const RELIEF_SLOTS_MIN: usize = 32;
 
 /// The home of each slot in a deployment that begins. Empty where there is but one pool.
 pub(crate) fn first_homes(formed: &Formed, drives: &[DriveFact]) -> Vec<u16> {
-    match space(formed, drives, |_| true) {
-        Some(space) if space.len() > 1 => placement::homes(&space),
+    match rooms(formed, drives, |_| Some(0)) {
+        Some(rooms) if rooms.len() > 1 => placement::homes(&placement::space(&rooms)),
         _ => Vec::new(),
     }
 }
 
-/// The bytes that each pool takes without parity, free or not: none where it takes no objects. `None` if a set is not
-/// heard of: then it cannot be told.
-fn space(formed: &Formed, drives: &[DriveFact], takes: impl Fn(u16) -> bool) -> Option<Vec<u64>> {
+/// The room of each pool, by its number, with what `stored` says of it; no room where that says nothing. `None` if a set
+/// is not heard of: then it cannot be told.
+fn rooms(
+    formed: &Formed,
+    drives: &[DriveFact],
+    stored: impl Fn(u16) -> Option<u64>,
+) -> Option<Vec<Room>> {
     let pools = formed.sets.iter().map(|set| usize::from(set.at.0) + 1);
-    let mut space = vec![0; pools.max().unwrap_or(0)];
-    for set in formed.sets.iter().filter(|set| takes(set.at.0)) {
-        *space.get_mut(usize::from(set.at.0))? += space_of(set, drives)?;
+    let mut rooms = vec![Room::default(); pools.max().unwrap_or(0)];
+    for set in &formed.sets {
+        let Some(stored) = stored(set.at.0) else {
+            continue;
+        };
+        let is_member = |drive: &&DriveFact| (drive.pool, drive.set) == set.at && drive.total > 0;
+        let members = drives.iter().filter(is_member);
+        let data = set.classes.standard.data() as u64;
+        // The smallest counts for all: with it full, the set is.
+        let room = rooms.get_mut(usize::from(set.at.0))?;
+        room.total += members.clone().map(|drive| drive.total).min()? * data;
+        room.free += members.map(|drive| drive.free).min()? * data;
+        room.stored = stored;
     }
-    Some(space)
+    Some(rooms)
 }
 
-fn space_of(set: &Set<Arc<Seat>>, drives: &[DriveFact]) -> Option<u64> {
-    let members = drives
-        .iter()
-        .filter(|drive| (drive.pool, drive.set) == set.at);
-    let known = members.map(|drive| drive.total).filter(|total| *total > 0);
-    // The smallest counts for all: with it full, the set is.
-    let smallest = known.min()?;
-    Some(smallest * set.classes.standard.data() as u64)
+/// The rooms of the pools that take objects.
+fn rooms_in_use(
+    formed: &Formed,
+    drives: &[DriveFact],
+    state: &State,
+    inventory: &Inventory,
+) -> Option<Vec<Room>> {
+    let takes = |pool| state.has_pool(pool) && !state.pools.drained.contains(&pool);
+    let stored = |pool| takes(pool).then(|| stored_in(pool, &state.pools, inventory));
+    rooms(formed, drives, stored)
+}
+
+/// About how many bytes of objects a pool holds: each slot has as many. One on the move counts where it was.
+fn stored_in(pool: u16, pools: &Pools, inventory: &Inventory) -> u64 {
+    let home = |slot: u16| {
+        pools
+            .moves
+            .get(&slot)
+            .or(pools.homes.get(usize::from(slot)))
+    };
+    let slots = (0..Slot::COUNT).filter(|slot| *home(*slot).unwrap_or(&0) == pool);
+    inventory.all_bytes() / u64::from(Slot::COUNT) * slots.count() as u64
+}
+
+/// Fails if the other pools are known to lack the room for what this one holds, and those that are being emptied.
+pub(crate) async fn may_drain(node: &ThisNode, pool: u16) -> Result<(), String> {
+    let (inventory, state) = (node.newest_inventory().await, node.ledger.view());
+    let leaves = |other: &u16| *other == pool || state.pools.drained.contains(other);
+    let stays = |other| (state.has_pool(other) && !leaves(&other)).then_some(0);
+    let drives = all_drives(&node.formed, node.colleagues.as_ref());
+    let rooms = rooms(&node.formed, &drives, stays).unwrap_or_default();
+    let free: u64 = rooms.iter().map(|room| room.free).sum();
+    let leaving = (0..).take(rooms.len()).filter(leaves);
+    let stored = leaving.map(|pool| stored_in(pool, &state.pools, &inventory));
+    let stored: u64 = stored.sum();
+    if stored <= free || rooms.iter().all(|room| room.total == 0) {
+        return Ok(());
+    }
+    Err(format!(
+        "about {} MiB would have to move, and the other pools have room for {} MiB: add drives first",
+        stored >> 20,
+        free >> 20
+    ))
 }
 
 /// Gives slots their homes, and moves the keys of those that this process holds, as long as it serves.
@@ -56,6 +113,7 @@ pub(crate) async fn keep(
     ledger: Arc<Ledger>,
     store: Arc<Store>,
     drives: impl Fn() -> Vec<DriveFact>,
+    inventory: watch::Receiver<Inventory>,
 ) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -67,8 +125,11 @@ pub(crate) async fn keep(
             next = Instant::now();
             continue;
         }
-        if state.pools.uneven && ledger.leads() {
-            report(give_homes(&formed, &ledger, &state, &drives()).await);
+        if (state.pools.uneven || !state.pools.homes.is_empty()) && ledger.leads() {
+            let rooms = rooms_in_use(&formed, &drives(), &state, &inventory.borrow());
+            if let Some(rooms) = rooms {
+                report(give_homes(&ledger, &state.pools, &rooms).await);
+            }
         }
         if store.moves() && Instant::now() >= next {
             let moved = relocate(&ledger, &store).await;
@@ -83,11 +144,10 @@ pub(crate) async fn keep(
 }
 
 /// Does what an operator wants with pools, and says how they are then.
-pub(crate) async fn look_after(
-    formed: &Formed,
-    ledger: &Ledger,
-    order: PoolOrder,
-) -> Result<String, ProposeError> {
+pub(crate) async fn look_after(node: &ThisNode, order: PoolOrder) -> Result<String, String> {
+    if let PoolOrder::Decommission(pool) = order {
+        may_drain(node, pool).await?;
+    }
     let drain = |pool, drain| PoolChange::Drain {
         pool,
         drain,
@@ -100,9 +160,10 @@ pub(crate) async fn look_after(
         PoolOrder::Rebalance => Some(PoolChange::Balance),
     };
     if let Some(change) = change {
-        ledger.propose(Command::Pools(change)).await?;
+        let made = node.ledger.propose(Command::Pools(change)).await;
+        made.map_err(|error| error.to_string())?;
     }
-    Ok(describe(formed, &ledger.view()))
+    Ok(describe(&node.formed, &node.ledger.view()))
 }
 
 /// One line for each pool.
@@ -140,19 +201,19 @@ fn report(done: Result<(), ProposeError>) {
     }
 }
 
-async fn give_homes(
-    formed: &Formed,
-    ledger: &Ledger,
-    state: &State,
-    drives: &[DriveFact],
-) -> Result<(), ProposeError> {
-    let pools = &state.pools;
-    let takes = |pool| state.has_pool(pool) && !pools.drained.contains(&pool);
-    let Some(space) = space(formed, drives, takes) else {
+/// Gives homes anew if that is asked for, or a pool is nearly full while others are not.
+async fn give_homes(ledger: &Ledger, pools: &Pools, rooms: &[Room]) -> Result<(), ProposeError> {
+    let is_full = rooms
+        .iter()
+        .any(|room| room.free < room.total / NEARLY_FULL);
+    if !(pools.uneven || is_full && pools.moves.is_empty()) {
         return Ok(());
-    };
+    }
     let moving: Vec<Slot> = pools.moves.keys().copied().map(Slot::new).collect();
-    let slots = placement::moves(&pools.homes, &moving, &space);
+    let slots = placement::moves(&pools.homes, &moving, &placement::space(rooms));
+    if !pools.uneven && slots.len() < RELIEF_SLOTS_MIN {
+        return Ok(());
+    }
     let slots: Vec<(u16, u16)> = slots
         .iter()
         .map(|(slot, pool)| (slot.number(), *pool))

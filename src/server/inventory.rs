@@ -48,6 +48,11 @@ impl Inventory {
         (bytes, Timestamp::from_millis(self.until_ms))
     }
 
+    /// The bytes of all buckets.
+    pub(crate) fn all_bytes(&self) -> u64 {
+        self.buckets.values().map(|[.., bytes]| *bytes).sum()
+    }
+
     pub(crate) fn buckets(&self) -> BTreeMap<BucketId, Holdings> {
         let bucket = |(id, held): (&u64, &[u64; 4])| {
             let [objects, versions, markers, bytes] = *held;

@@ -180,10 +180,8 @@ impl Clerk {
                 backup.map_err(|error| error.to_string())
             }
             Request::Pools(order) => {
-                let node = &self.node;
-                let told = homes::look_after(&node.formed, &node.ledger, order).await;
+                let told = homes::look_after(&self.node, order).await;
                 told.map(String::into_bytes)
-                    .map_err(|error| error.to_string())
             }
             Request::Inventory => {
                 let inventory = self.node.inventory.borrow().clone();

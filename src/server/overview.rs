@@ -19,7 +19,7 @@ use crate::cluster::{Ties, drive_fact};
 use crate::colleagues::Colleagues;
 use crate::config::{Config, Endpoint};
 use crate::form::Set;
-use crate::inventory;
+use crate::homes;
 use crate::operator::Request;
 use crate::outbox::Outboxes;
 use crate::restart::restart_all;
@@ -201,25 +201,19 @@ impl Deployment for Overview {
     }
 
     fn inventory(&self) -> Asked<Option<Inventory>> {
-        let mut newest = self.node.inventory.borrow().clone();
-        let colleagues = self.node.colleagues.clone();
+        let node = Arc::clone(&self.node);
         Box::pin(async move {
-            if let Some(colleagues) = colleagues {
-                // Whoever leads counts; who led before may know more than who leads now.
-                for (_, answer) in colleagues.ask_all(&Request::Inventory).await {
-                    let told = answer
-                        .ok()
-                        .and_then(|told| serde_json::from_slice(&told).ok());
-                    let told = told
-                        .filter(|told: &inventory::Inventory| told.counted_ms > newest.counted_ms);
-                    newest = told.unwrap_or(newest);
-                }
-            }
+            let newest = node.newest_inventory().await;
             (newest.counted_ms > 0).then(|| Inventory {
                 counted: Timestamp::from_millis(newest.counted_ms),
                 buckets: newest.buckets(),
             })
         })
+    }
+
+    fn may_drain(&self, pool: u16) -> Asked<Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move { homes::may_drain(&node, pool).await })
     }
 
     fn busy(&self) -> Asked<Vec<Busy>> {

@@ -13,10 +13,10 @@ use tokio::sync::watch;
 use tokio::time::interval;
 use upkeep::UpkeepStats;
 
-use crate::cluster::drive_fact;
 use crate::colleagues::Colleagues;
 use crate::form::{Formed, seat_among};
 use crate::intent::{joining, seat_of};
+use crate::this_node::all_drives;
 
 /// How often drives are looked at, and the log says how far a rebuild is.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -156,10 +156,8 @@ pub(crate) fn progress(
         let all = stats.recount_len().max(seen);
         return (all, all);
     }
-    let others = colleagues.into_iter().flat_map(Colleagues::others);
-    let theirs = others.flat_map(|member| member.facts.drives);
-    let own = formed.own().map(|seat| drive_fact(seat));
-    (seen, expected(own.chain(theirs)).max(seen))
+    let drives = all_drives(formed, colleagues);
+    (seen, expected(drives.into_iter()).max(seen))
 }
 
 /// About how many registers there are, as the fullest index of each set tells. Rather fewer: one may

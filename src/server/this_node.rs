@@ -11,7 +11,7 @@ use drive::{Drive, Status};
 use http::HeaderMap;
 use kms::Keyring;
 use ledger::Ledger;
-use members::{Member, Members};
+use members::{DriveFact, Member, Members};
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use types::{Geometry, Timestamp};
 use upkeep::UpkeepStats;
 
 use crate::administration::known;
-use crate::cluster::clock_ms;
+use crate::cluster::{clock_ms, drive_fact};
 use crate::colleagues::Colleagues;
 use crate::follow::Sources;
 use crate::form::{Formed, Set};
@@ -29,6 +29,7 @@ use crate::inventory::Inventory;
 use crate::listen::Caller;
 use crate::machine::{device_counters, machine};
 use crate::metrics::{DriveFacts, Facts, HealFacts};
+use crate::operator::Request;
 use crate::profile::Profiler;
 use crate::rebuild;
 use crate::seat::Seat;
@@ -62,6 +63,14 @@ pub(crate) fn online(seat: &Seat) -> bool {
     !matches!(seat.status(), Status::Offline(_))
 }
 
+/// What all living nodes say of their drives.
+pub(crate) fn all_drives(formed: &Formed, colleagues: Option<&Colleagues>) -> Vec<DriveFact> {
+    let others = colleagues.into_iter().flat_map(Colleagues::others);
+    let theirs = others.flat_map(|member| member.facts.drives);
+    let own = formed.own().map(|seat| drive_fact(seat));
+    own.chain(theirs).collect()
+}
+
 /// The incarnation of a bucket, a key, and for how many milliseconds clients have been changing it.
 pub(crate) type Busy = (u64, String, u64);
 
@@ -89,6 +98,21 @@ impl ThisNode {
             (bucket.as_u64(), key.as_str().to_owned(), since_ms)
         })
         .collect()
+    }
+
+    /// What buckets held when any node counted last: who led before may know more than who leads now.
+    pub(crate) async fn newest_inventory(&self) -> Inventory {
+        let mut newest = self.inventory.borrow().clone();
+        if let Some(colleagues) = &self.colleagues {
+            for (_, answer) in colleagues.ask_all(&Request::Inventory).await {
+                let told = answer
+                    .ok()
+                    .and_then(|told| serde_json::from_slice(&told).ok());
+                let told = told.filter(|told: &Inventory| told.counted_ms > newest.counted_ms);
+                newest = told.unwrap_or(newest);
+            }
+        }
+        newest
     }
 
     /// Some of the sessions that it knows of, after an access key.
