@@ -318,6 +318,39 @@ def parts_under_the_servers_key_have_the_tags_of_plain_ones():
 
 
 @check
+def each_kind_of_encryption_is_copied_to_each_whole_and_in_parts():
+    context = base64.b64encode(b'{"a":"b"}').decode()
+    kinds = {None: {}, "AES256": SERVER_KEY, "aws:kms": {"ServerSideEncryption": "aws:kms", "SSEKMSEncryptionContext": context}, "own": customer(KEY)}
+    server = started()
+    server.variables = PLAIN
+    with server:
+        s3, data = connect(server), body("kinds", 200 * KIB)
+        bucket = server.bucket(s3)
+
+        def again(request, **_):
+            """As the Go library of MinIO does."""
+            if "ServerSideEncryption" in wish:
+                request.headers["x-amz-server-side-encryption"] = wish["ServerSideEncryption"]
+
+        s3.meta.events.register("before-sign.s3.CompleteMultipartUpload", again)
+        for (source, first), (target, wish) in itertools.product(kinds.items(), repeat=2):
+            s3.put_object(Bucket=bucket, Key="source", Body=data, **first)
+            own = customer(KEY) if target == "own" else {}
+            copied = {"CopySource": f"{bucket}/source", **(customer(KEY, "CopySource") if source == "own" else {})}
+            whole = s3.copy_object(Bucket=bucket, Key="whole", **copied, **wish)
+            upload = s3.create_multipart_upload(Bucket=bucket, Key="parts", **wish)
+            equal([told.get("SSEKMSEncryptionContext") for told in (whole, upload)], [wish.get("SSEKMSEncryptionContext")] * 2, "the context")
+            at = {"Bucket": bucket, "Key": "parts", "UploadId": upload["UploadId"], **own}
+            tag = s3.upload_part_copy(PartNumber=1, **copied, **at)["CopyPartResult"]["ETag"]
+            s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tag}]}, **at)
+            for key in ("whole", "parts"):
+                got = s3.get_object(Bucket=bucket, Key=key, **own)
+                size = s3.get_object_attributes(Bucket=bucket, Key=key, ObjectAttributes=["ObjectSize"], **own)["ObjectSize"]
+                kind = "own" if "SSECustomerAlgorithm" in got else got.get("ServerSideEncryption")
+                equal((got["Body"].read() == data, size, kind), (True, len(data), target), f"{key}, from {source} to {target}")
+
+
+@check
 def buckets_have_their_objects_encrypted():
     with Server(variables=PLAIN) as server:
         s3, bucket = server.client(), server.bucket()
@@ -325,10 +358,16 @@ def buckets_have_their_objects_encrypted():
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
         told = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
-        equal(told["Rules"][0]["ApplyServerSideEncryptionByDefault"], {"SSEAlgorithm": "AES256"}, "what is set")
+        equal(told, rules, "what is set")
         equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["ServerSideEncryption"], "AES256", "by default")
         named = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "none"}}]}
         refused("KMS.NotFoundException", s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=named)
+        default = s3.put_object(Bucket=bucket, Key="k", Body=b"x", ServerSideEncryption="aws:kms")["SSEKMSKeyId"]
+        for written in (default, default.removeprefix("arn:aws:kms:")):
+            named = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": written}, "BucketKeyEnabled": True}]}
+            s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=named)
+            equal(s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"], named, "as it was written")
+            equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["SSEKMSKeyId"], default, written)
         s3.delete_bucket_encryption(Bucket=bucket)
         equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x").get("ServerSideEncryption"), None, "afterwards")
 

@@ -5,6 +5,7 @@
 
 mod access;
 mod asker;
+mod encryption;
 mod error;
 mod keys;
 mod policies;
@@ -13,6 +14,7 @@ mod served;
 
 pub use access::{Access, Identified};
 pub use asker::{Asker, Caller, context};
+pub use encryption::{encryption_of, set_encryption};
 pub use error::{of_auth, of_kms};
 pub use roll::Roll;
 pub use served::{Named, Served, claimed_key};

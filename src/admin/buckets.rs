@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use access::{encryption_of, set_encryption};
 use auth::Policy;
 use ledger::{Bucket, Command, Versioning};
 use s3wire::{
-    Encryption, ErrorCode, S3Error, TagSet, Tagged, encryption_configuration, parse_encryption,
-    parse_tagging, parse_versioning,
+    ErrorCode, S3Error, TagSet, Tagged, encryption_configuration, parse_encryption, parse_tagging,
+    parse_versioning,
 };
 use serde_json::{Value, json};
 use types::BucketName;
@@ -62,16 +63,7 @@ fn settings(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error> {
     let tags = TagSet::new(bucket.tags.clone(), Tagged::Bucket)?;
     let tags = (!tags.is_empty()).then(|| (TAGS, s3wire::tagging(&tags)));
     let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
-    let encryption = bucket.encryption.as_ref().map(|encryption| {
-        let encryption = match encryption.clone() {
-            ledger::Encryption::Server => Encryption::Server,
-            ledger::Encryption::Named(key) => Encryption::Named {
-                key,
-                context: String::new(),
-            },
-        };
-        (ENCRYPTION, encryption_configuration(&encryption))
-    });
+    let encryption = encryption_of(bucket).map(|it| (ENCRYPTION, encryption_configuration(&it)));
     let quota = bucket
         .quota
         .map(|it| (QUOTA, quota::document(Some(it)).to_string()));
@@ -135,13 +127,7 @@ async fn set(name: &str, setting: &str, file: &[u8], call: &Call) -> Result<(), 
                 policy,
             }
         }
-        ENCRYPTION => Command::SetBucketEncryption {
-            name: bucket,
-            encryption: Some(match parse_encryption(file)? {
-                Encryption::Server => ledger::Encryption::Server,
-                Encryption::Named { key, .. } => ledger::Encryption::Named(key),
-            }),
-        },
+        ENCRYPTION => set_encryption(bucket, Some(parse_encryption(file)?)),
         TAGS => {
             let tags = parse_tagging(file, Tagged::Bucket)?.pairs().to_vec();
             Command::SetBucketTags { name: bucket, tags }

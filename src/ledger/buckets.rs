@@ -48,6 +48,9 @@ pub struct Bucket {
     /// How new objects are encrypted whose clients say nothing.
     #[serde(default)]
     pub encryption: Option<Encryption>,
+    /// What was said with that of `BucketKeyEnabled`, to be told again: there always is such a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_key: Option<bool>,
     /// How many bytes it may hold, all versions together.
     #[serde(default)]
     pub quota: Option<u64>,
@@ -112,6 +115,7 @@ impl State {
             tags: Vec::new(),
             policy: None,
             encryption: None,
+            bucket_key: None,
             quota: None,
             deleting: false,
             closed: 0,

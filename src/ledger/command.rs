@@ -113,6 +113,9 @@ pub enum Command {
         name: String,
         /// The encryption; `None` removes it.
         encryption: Option<Encryption>,
+        /// See [`Bucket::bucket_key`](crate::Bucket::bucket_key).
+        #[serde(default)]
+        bucket_key: Option<bool>,
     },
     /// How much a bucket may hold is set.
     SetBucketQuota {

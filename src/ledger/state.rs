@@ -168,9 +168,13 @@ impl State {
             Command::SetBucketPolicy { name, policy } => {
                 self.set(name, |bucket| bucket.policy.clone_from(policy))
             }
-            Command::SetBucketEncryption { name, encryption } => {
-                self.set(name, |bucket| bucket.encryption.clone_from(encryption))
-            }
+            Command::SetBucketEncryption {
+                name,
+                encryption,
+                bucket_key,
+            } => self.set(name, |bucket| {
+                (bucket.encryption, bucket.bucket_key) = (encryption.clone(), *bucket_key);
+            }),
             Command::SetBucketQuota { name, quota } => {
                 self.set(name, |bucket| bucket.quota = *quota)
             }

@@ -4,8 +4,8 @@ use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use ledger::{Command, Versioning};
 use s3wire::{
-    Encryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket, OnBucket, S3Error,
-    TagSet, Tagged,
+    BucketEncryption, Encryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket,
+    OnBucket, S3Error, TagSet, Tagged,
 };
 use store::Properties;
 use types::{BucketName, Timestamp};
@@ -175,9 +175,11 @@ async fn set_tags(
 
 /// How new objects are encrypted whose clients say nothing.
 pub(crate) fn encryption(door: &Door, op: &OnBucket, call: &Call) -> Result<Answer, S3Error> {
-    let own = call.bucket(&op.bucket)?.encryption;
-    let all = || door.encrypts_all.then_some(Encryption::Server);
-    let encryption = own.as_ref().map(sealing::of_intent).or_else(all);
+    let of_all = door.encrypts_all.then_some(BucketEncryption {
+        default: Encryption::Server,
+        bucket_key: None,
+    });
+    let encryption = access::encryption_of(&call.bucket(&op.bucket)?).or(of_all);
     let encryption = encryption.ok_or(ErrorCode::ServerSideEncryptionConfigurationNotFoundError)?;
     let document = s3wire::encryption_configuration(&encryption);
     Ok(Answer::xml(StatusCode::OK, document))
@@ -191,12 +193,8 @@ pub(crate) async fn put_encryption(
     let bucket = call.bucket(&op.bucket)?.id();
     let document = call.body(Properties::default())?.document().await?;
     let wished = s3wire::parse_encryption(&document)?;
-    sealing::bucket_key(door, bucket, wished.clone()).await?;
-    let encryption = match wished {
-        Encryption::Server => ledger::Encryption::Server,
-        Encryption::Named { key, .. } => ledger::Encryption::Named(key),
-    };
-    set_encryption(door, &op, Some(encryption)).await?;
+    sealing::bucket_key(door, bucket, wished.clone().wish()).await?;
+    set_encryption(door, &op, Some(wished)).await?;
     Ok(Answer::empty(StatusCode::OK))
 }
 
@@ -213,10 +211,9 @@ pub(crate) async fn delete_encryption(
 async fn set_encryption(
     door: &Door,
     op: &OnBucket,
-    encryption: Option<ledger::Encryption>,
+    encryption: Option<BucketEncryption>,
 ) -> Result<(), S3Error> {
-    let name = op.bucket.as_str().to_owned();
-    let command = Command::SetBucketEncryption { name, encryption };
+    let command = access::set_encryption(op.bucket.as_str().to_owned(), encryption);
     let set = door.ledger.propose(command).await;
     set.map_err(|error| of_ledger(&error))?;
     Ok(())

@@ -1,13 +1,13 @@
 //! Objects that are encrypted. What is kept of their keys are envelopes, which a key of their client opens (SSE-C), or one of
 //! the server (SSE-S3 and SSE-KMS).
 
-use access::of_kms;
+use access::{encryption_of, of_kms};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::header::HeaderName;
 use ledger::Bucket;
 use md5::{Digest, Md5};
-use s3wire::{CustomerKey, Encryption, ErrorCode, S3Error, key_arn};
+use s3wire::{BucketEncryption, CustomerKey, Encryption, ErrorCode, S3Error, key_arn};
 use seal::{DataKey, Envelope, Kind, OuterKey, Place, Run, Salt, SealError};
 use store::{Body, Checksum, Extent, Found, Properties};
 use types::{BucketId, ByteRange, Etag, ObjectKey, VersionId};
@@ -22,6 +22,7 @@ use crate::object::ObjectBytes;
 const METHOD: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
 pub(crate) const KEY_ID: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
+const CONTEXT: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-context");
 const ALGORITHM: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-customer-algorithm");
 const KEY_MD5: HeaderName =
@@ -78,6 +79,12 @@ impl Lock {
 
 /// Says how an object is encrypted.
 pub(crate) fn with_lock(answer: Answer, lock: Option<&Lock>) -> Answer {
+    // The context is told to whoever has just sent it.
+    let context = lock.and_then(|lock| lock.new.as_ref()?.context());
+    let answer = match context.filter(|context| !context.is_empty()) {
+        Some(context) => answer.with(CONTEXT, context),
+        None => answer,
+    };
     match lock.map(|lock| &lock.whose) {
         None => answer,
         Some(Whose::Customer(md5)) => answer.with(ALGORITHM, "AES256").with(KEY_MD5, md5),
@@ -119,20 +126,9 @@ pub(crate) async fn new_lock(
 
 /// Which key of the server's a new object is to have.
 fn wished(door: &Door, bucket: &Bucket, call: &Call) -> Option<Encryption> {
-    let of_bucket = || bucket.encryption.as_ref().map(of_intent);
+    let of_bucket = || encryption_of(bucket).map(BucketEncryption::wish);
     let of_all = || door.encrypts_all.then_some(Encryption::Server);
     call.encryption.clone().or_else(of_bucket).or_else(of_all)
-}
-
-/// A bucket's encryption as S3 has it.
-pub(crate) fn of_intent(encryption: &ledger::Encryption) -> Encryption {
-    match encryption {
-        ledger::Encryption::Server => Encryption::Server,
-        ledger::Encryption::Named(key) => Encryption::Named {
-            key: key.clone(),
-            context: String::new(),
-        },
-    }
 }
 
 /// The key for new objects of a bucket that are to be encrypted so.

@@ -21,6 +21,10 @@ const KEY_ARN: &str = "arn:aws:kms:";
 const KEY_LEN_MAX: usize = 255;
 /// Configurations of buckets are short.
 const BODY_MAX: usize = 64 << 10;
+/// What their rule may hold.
+const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
+const BUCKET_KEY: &str = "BucketKeyEnabled";
+const BLOCKED: &str = "BlockedEncryptionTypes";
 
 /// Which key of the server an object is to be encrypted with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +38,28 @@ pub enum Encryption {
         /// The encryption context, as it was sent; empty if there is none.
         context: String,
     },
+}
+
+/// What a bucket was told, as it was written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketEncryption {
+    /// For objects whose client says nothing.
+    pub default: Encryption,
+    /// What was said of `BucketKeyEnabled`. There always is a key for each bucket.
+    pub bucket_key: Option<bool>,
+}
+
+impl BucketEncryption {
+    /// As if an object's client had asked for it.
+    pub fn wish(self) -> Encryption {
+        match self.default {
+            Encryption::Server => Encryption::Server,
+            Encryption::Named { key, context } => Encryption::Named {
+                key: key.map(|key| key_name(&key).to_owned()),
+                context,
+            },
+        }
+    }
 }
 
 impl Encryption {
@@ -55,6 +81,10 @@ impl Encryption {
                 Err(S3Error::argument(name, &value, text))
             });
         };
+        // The Go library of MinIO says it again at the end of an upload, whose begin has decided.
+        if matches!(op, Op::CompleteMultipartUpload(_)) {
+            return Ok(None);
+        }
         let makes = matches!(
             op,
             Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
@@ -132,37 +162,55 @@ fn check_context(context: &str) -> Result<(), S3Error> {
 }
 
 /// Reads the body of `PutBucketEncryption`: one rule, which says what happens to objects whose client says nothing.
-pub fn parse_encryption(body: &[u8]) -> Result<Encryption, S3Error> {
+pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let root = Element::parse(body, "ServerSideEncryptionConfiguration", BODY_MAX)?;
     root.only(&["Rule"])?;
     let rule = root.needed("Rule")?;
-    // There always is a key per bucket.
-    rule.only(&["ApplyServerSideEncryptionByDefault", "BucketKeyEnabled"])?;
-    let default = rule.needed("ApplyServerSideEncryptionByDefault")?;
+    rule.only(&[DEFAULT, BUCKET_KEY, BLOCKED])?;
+    if let Some(blocked) = rule.child(BLOCKED)?
+        && let Some(kind) = blocked.child("EncryptionType")?
+        && kind.trimmed()? != "NONE"
+    {
+        return Err(S3Error::not_implemented("To block a type of encryption"));
+    }
+    let bucket_key = rule.child(BUCKET_KEY)?.map(Element::trimmed).transpose()?;
+    let bucket_key = bucket_key.map(str::parse).transpose();
+    let default = rule.needed(DEFAULT)?;
     default.only(&["SSEAlgorithm", "KMSMasterKeyID"])?;
     let method = default.needed("SSEAlgorithm")?.trimmed()?;
-    let key = default.child("KMSMasterKeyID")?.map(Element::trimmed);
-    let key = key.transpose()?.filter(|key| !key.is_empty());
-    let wished = Encryption::named(method, key.map(str::to_owned));
-    wished.map_err(|error| match error.code {
+    let written = default.child("KMSMasterKeyID")?.map(Element::trimmed);
+    let written = written.transpose()?.filter(|key| !key.is_empty());
+    let written = written.map(str::to_owned);
+    let default = Encryption::named(method, written.clone());
+    let mut default = default.map_err(|error| match error.code {
         ErrorCode::NotImplemented => error,
         _ => ErrorCode::MalformedXML.into(),
+    })?;
+    if let Encryption::Named { key, .. } = &mut default {
+        *key = written;
+    }
+    Ok(BucketEncryption {
+        default,
+        bucket_key: bucket_key.map_err(|_| ErrorCode::MalformedXML)?,
     })
 }
 
 /// The answer to `GetBucketEncryption`.
-pub fn encryption_configuration(encryption: &Encryption) -> String {
+pub fn encryption_configuration(encryption: &BucketEncryption) -> String {
     let mut document = Document::new("ServerSideEncryptionConfiguration");
     document.within("Rule", |d| {
-        d.within("ApplyServerSideEncryptionByDefault", |d| match encryption {
+        d.within(DEFAULT, |d| match &encryption.default {
             Encryption::Server => d.text("SSEAlgorithm", "AES256"),
             Encryption::Named { key, .. } => {
                 d.text("SSEAlgorithm", "aws:kms");
                 if let Some(key) = key {
-                    d.text("KMSMasterKeyID", &key_arn(key));
+                    d.text("KMSMasterKeyID", key);
                 }
             }
         });
+        if let Some(enabled) = encryption.bucket_key {
+            d.text(BUCKET_KEY, &enabled.to_string());
+        }
     });
     document.finish()
 }
@@ -220,6 +268,7 @@ mod tests {
         ] {
             assert_eq!(put(wrong), Err(ErrorCode::InvalidArgument), "{wrong:?}");
         }
+        assert_eq!(read(&Method::POST, "/abc/k?uploadId=u", &all), Ok(None));
         for (method, target) in [
             (Method::GET, "/abc/k"),
             (Method::PUT, "/abc/k?partNumber=1&uploadId=u"),
@@ -235,18 +284,20 @@ mod tests {
 
     #[test]
     fn configurations_come_back() {
-        let key = Some("k".to_owned());
-        for encryption in [
-            Encryption::Server,
-            Encryption::Named {
-                key: None,
-                context: String::new(),
-            },
-            Encryption::Named {
-                key,
-                context: String::new(),
-            },
+        let named = |key: Option<&str>| Encryption::Named {
+            key: key.map(str::to_owned),
+            context: String::new(),
+        };
+        for (default, bucket_key) in [
+            (Encryption::Server, Some(false)),
+            (named(None), None),
+            (named(Some("k")), Some(true)),
+            (named(Some("arn:aws:kms:k")), None),
         ] {
+            let encryption = BucketEncryption {
+                default,
+                bucket_key,
+            };
             let document = encryption_configuration(&encryption);
             assert_eq!(parse_encryption(document.as_bytes()), Ok(encryption));
         }
@@ -256,6 +307,13 @@ mod tests {
             );
             parse_encryption(body.as_bytes()).map_err(|error| error.code)
         };
+        let blocking = |kind: &str| {
+            let default = format!("<{DEFAULT}><SSEAlgorithm>AES256</SSEAlgorithm></{DEFAULT}>");
+            let blocked = format!("<{BLOCKED}><EncryptionType>{kind}</EncryptionType></{BLOCKED}>");
+            rule(&format!("<Rule>{default}{blocked}</Rule>")).map(BucketEncryption::wish)
+        };
+        assert_eq!(blocking("NONE"), Ok(Encryption::Server));
+        assert_eq!(blocking("SSE-C"), Err(ErrorCode::NotImplemented));
         for wrong in ["", "<Rule/>", "<Rule><X/></Rule>"] {
             assert_eq!(rule(wrong), Err(ErrorCode::MalformedXML), "{wrong}");
         }

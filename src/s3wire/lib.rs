@@ -39,7 +39,9 @@ pub use chunked::{ChunkEvent, ChunkedDecoder, Framing, Trailers};
 pub use condition::{EtagMatch, ReadConditions, WriteConditions};
 pub use copy::{CopyRange, CopySource, Directive};
 pub use customer::{CustomerKey, CustomerKeys};
-pub use encryption::{Encryption, encryption_configuration, key_arn, key_name, parse_encryption};
+pub use encryption::{
+    BucketEncryption, Encryption, encryption_configuration, key_arn, key_name, parse_encryption,
+};
 pub use error::{ErrorCode, S3Error};
 pub use form::{Form, FormFile};
 pub use op::{

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
-use s3wire::{Encryption, encryption_configuration, parse_encryption};
+use s3wire::{BucketEncryption, Encryption, encryption_configuration, parse_encryption};
 use serde_json::json;
 
 use crate::ask::Ask;
@@ -60,7 +60,13 @@ impl Word {
         let asks = method == Method::GET;
         let ask = Ask::new(method, &at.bucket, "").query("encryption", "");
         let ask = match &wished {
-            Some(wished) => ask.body(encryption_configuration(wished)).summed(),
+            Some(wished) => {
+                let told = BucketEncryption {
+                    default: wished.clone(),
+                    bucket_key: None,
+                };
+                ask.body(encryption_configuration(&told)).summed()
+            }
             None => ask,
         };
         let answered = match server.ask(&ask).await {
@@ -68,7 +74,9 @@ impl Word {
             answered => Some(answered?),
         };
         let found = match answered.filter(|_| asks) {
-            Some(answer) => parse_encryption(&answer.body).ok(),
+            Some(answer) => parse_encryption(&answer.body)
+                .ok()
+                .map(BucketEncryption::wish),
             None => wished,
         };
         let algorithm = found.as_ref().map(|found| match found {

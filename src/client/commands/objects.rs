@@ -304,11 +304,12 @@ async fn settings(server: &Server, at: &Remote, record: &mut Value) {
     let reply = server
         .ask(&Ask::new(Method::GET, &at.bucket, "").query("encryption", ""))
         .await;
-    record["Encryption"] = match reply.map(|reply| parse_encryption(&reply.body)) {
-        Ok(Ok(Encryption::Server)) => json!({ "algorithm": "AES256" }),
-        Ok(Ok(Encryption::Named { key, .. })) => json!({ "algorithm": "aws:kms", "key": key }),
-        _ => json!({}),
-    };
+    record["Encryption"] =
+        match reply.map(|reply| parse_encryption(&reply.body).map(|told| told.wish())) {
+            Ok(Ok(Encryption::Server)) => json!({ "algorithm": "AES256" }),
+            Ok(Ok(Encryption::Named { key, .. })) => json!({ "algorithm": "aws:kms", "key": key }),
+            _ => json!({}),
+        };
     if let Ok(tags) = tags::read(server, at, None).await {
         record["tagging"] = tags.pairs().iter().cloned().collect();
     }
