@@ -6,6 +6,7 @@ import pathlib
 import shutil
 import signal
 
+from authority import openssl
 from client_checks import client
 from harness import PASSWORD, Server, body, check, equal, refused, soon
 from key_protocols import Kes
@@ -147,3 +148,19 @@ def a_core_dump_holds_no_canary():
         equal(abort("strace", "-D", "-o", "/dev/null", "-e", "inject=prlimit64,setrlimit:error=EPERM"), True, "a dump that is forced")
         equal([core.read_bytes()[:4] for core in server.home.glob("core*")], [b"\x7fELF"], "dumps")
         found_nowhere(server, *secrets)
+
+
+@check
+def a_key_server_may_show_the_certificate_that_openssl_makes_in_one_step():
+    """That one says that it is an authority, which a server's must not."""
+    with Node() as node:
+        openssl(node.tls, "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=bao -addext subjectAltName=IP:127.0.0.1 -keyout own.key -out own.crt")
+        other = shutil.copy(node.tls / "ca.crt", node.tls / "other.crt")
+        shutil.copy(node.tls / "own.crt", node.tls / "ca.crt")
+        with Bao(node.tls) as bao:
+            settings = node.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=bao.token())
+            node.use(settings, SARSEN_KMS_VAULT_CAPATH=str(other))
+            equal(node.put(), UNAVAILABLE, "with another certificate")
+            node.use(settings)
+            node.key("create", "main")
+            node.works()

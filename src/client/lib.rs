@@ -31,3 +31,4 @@ mod tls;
 mod upload;
 
 pub use run::{is_for_client, run, words};
+pub use tls::Judge;

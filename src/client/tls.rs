@@ -30,12 +30,13 @@ pub(crate) enum Trust {
 pub(crate) fn config(trust: Trust, authorities: &Path) -> Result<ClientConfig, Error> {
     let provider = Arc::new(default_provider());
     let judge = match trust {
-        Trust::Known => Judge::of(Arc::clone(&provider), authorities)?,
+        Trust::Known => {
+            let of_machine = rustls_native_certs::load_native_certs().certs;
+            Judge::new(own(authorities)?, of_machine)
+        }
         Trust::Anybody => Judge {
-            provider: Arc::clone(&provider),
             trust,
-            roots: None,
-            own: Vec::new(),
+            ..Judge::new(Vec::new(), Vec::new())
         },
     };
     let builder = ClientConfig::builder_with_provider(provider)
@@ -49,7 +50,7 @@ pub(crate) fn config(trust: Trust, authorities: &Path) -> Result<ClientConfig, E
 
 /// Who says whether a server is believed.
 #[derive(Debug)]
-struct Judge {
+pub struct Judge {
     provider: Arc<CryptoProvider>,
     trust: Trust,
     roots: Option<Arc<WebPkiServerVerifier>>,
@@ -57,32 +58,38 @@ struct Judge {
     own: Vec<CertificateDer<'static>>,
 }
 
+/// The certificates in a directory.
+fn own(authorities: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let mut own = Vec::new();
+    for entry in fs::read_dir(authorities).into_iter().flatten() {
+        let path = entry.map_err(Error::file(authorities))?.path();
+        let certificates = CertificateDer::pem_file_iter(&path);
+        let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        own.extend(certificates.map_err(|error| {
+            Error::Usage(format!(
+                "`{}` holds no certificate: {error}",
+                path.display()
+            ))
+        })?);
+    }
+    Ok(own)
+}
+
 impl Judge {
-    fn of(provider: Arc<CryptoProvider>, authorities: &Path) -> Result<Self, Error> {
-        let mut own = Vec::new();
-        for entry in fs::read_dir(authorities).into_iter().flatten() {
-            let path = entry.map_err(Error::file(authorities))?.path();
-            let certificates = CertificateDer::pem_file_iter(&path);
-            let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
-            own.extend(certificates.map_err(|error| {
-                Error::Usage(format!(
-                    "`{}` holds no certificate: {error}",
-                    path.display()
-                ))
-            })?);
-        }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        roots.add_parsable_certificates(own.iter().cloned());
+    /// Believes what any of these authorities have certified, and a server that shows one of `own` itself: what
+    /// `openssl req -x509` makes is marked as an authority, and would be refused for that.
+    pub fn new(own: Vec<CertificateDer<'static>>, others: Vec<CertificateDer<'static>>) -> Self {
+        let (provider, mut roots) = (Arc::new(default_provider()), RootCertStore::empty());
+        roots.add_parsable_certificates(own.iter().cloned().chain(others));
         let roots =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-        Ok(Self {
+        Self {
             provider,
             trust: Trust::Known,
             // A machine without any authority trusts nobody but its user's own.
             roots: roots.build().ok(),
             own,
-        })
+        }
     }
 }
 

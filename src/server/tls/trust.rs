@@ -40,7 +40,9 @@ fn trusting(places: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClientCert> 
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_safe_default_protocol_versions();
     let config = config.expect("the provider knows the default versions");
-    config.with_root_certificates(roots(places))
+    let judge = client::Judge::new(certificates(places), Vec::new());
+    let config = config.dangerous();
+    config.with_custom_certificate_verifier(Arc::new(judge))
 }
 
 /// Looks at what clients show, who need not show anything, by the authorities in these places. Without a place, nobody is
@@ -88,16 +90,23 @@ pub(super) fn is_for(certificate: &CertificateDer<'_>, name: &str) -> bool {
 
 fn roots(places: &[PathBuf]) -> RootCertStore {
     let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates(places));
+    roots
+}
+
+fn certificates(places: &[PathBuf]) -> Vec<CertificateDer<'static>> {
+    let mut all = Vec::new();
     for file in places.iter().flat_map(|place| files(place)) {
         let Ok(text) = fs::read(&file) else { continue };
-        let found = CertificateDer::pem_slice_iter(&text).flatten();
-        let (added, odd) = roots.add_parsable_certificates(found);
+        let found: Vec<_> = CertificateDer::pem_slice_iter(&text).flatten().collect();
+        let (added, odd) = RootCertStore::empty().add_parsable_certificates(found.clone());
         if added == 0 || odd > 0 {
             let file = file.display();
             tracing::warn!(%file, added, odd, "not all of these authorities are understood");
         }
+        all.extend(found);
     }
-    roots
+    all
 }
 
 fn files(place: &Path) -> Vec<PathBuf> {
