@@ -88,10 +88,10 @@ def a_rewrap_frees_old_keys_and_changes_nothing_else():
         upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
         part = s3.upload_part(PartNumber=1, Body=body("part", MIB), **upload)
         restart(server, static(1))
-        mc.refused("an upload is still open", "admin", "kms", "rewrap", ALIAS)
+        equal(rewrap(mc), (5, 0, {"static/mine": 5}), "four versions, and an upload that is open")
         s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}, **upload)
         before = everything(s3, bucket)
-        equal(rewrap(mc), (1, 0, {"static/mine": 5}), "what the upload became")
+        equal(rewrap(mc), (0, 0, {"static/mine": 5}), "what the upload became")
         mc.refused("SARSEN_KMS_SECRET_KEY", "admin", "kms", "key", "rotate", ALIAS)
         restart(server, static(2))
         refused("KMS.InvalidCiphertextException", s3.get_object, Bucket=bucket, Key="parts")

@@ -8,6 +8,7 @@ use drive::Row;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::{Places, Shard};
+use seal::Envelope;
 use types::{Head, Kind, Order, Placed, VersionId};
 
 use crate::commit::Parcel;
@@ -31,6 +32,11 @@ pub(crate) enum Amendment {
 }
 
 impl Amendment {
+    pub(crate) fn envelope(old: &Envelope, new: &Envelope) -> Self {
+        let (old, new) = (old.to_bytes().into(), new.to_bytes().into());
+        Self::Envelope { old, new }
+    }
+
     fn apply(&self, properties: &mut Properties) -> Result<(), Error> {
         match self {
             Self::Tags(tags) => properties.tags.clone_from(tags),

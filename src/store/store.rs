@@ -9,7 +9,7 @@ use drive::{MetaWrite, Register, Settles, Status, Want};
 use futures_util::future::join_all;
 use seal::{Binder, Envelope};
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, ObjectKey, Slot, VersionId};
+use types::{BucketId, DeploymentId, Epoch, ObjectKey, Order, Slot, VersionId};
 
 use crate::amend::Amendment;
 use crate::buffers::BufferPool;
@@ -299,11 +299,23 @@ impl Store {
         old: &Envelope,
         new: &Envelope,
     ) -> Result<(), Error> {
-        let (old, new) = (old.to_bytes().into(), new.to_bytes().into());
-        let amendment = Amendment::Envelope { old, new };
-        self.amend(bucket, key, Some(version), amendment)
+        self.amend(bucket, key, Some(version), Amendment::envelope(old, new))
             .await
             .map(drop)
+    }
+
+    /// The same for an upload that is open: the object that it becomes has the new envelope.
+    pub async fn rewrap_upload(
+        &self,
+        bucket: BucketId,
+        key: &ObjectKey,
+        upload: Order,
+        old: &Envelope,
+        new: &Envelope,
+    ) -> Result<(), Error> {
+        let (at, set) = self.upload_spot(bucket, key, upload).await?;
+        let work = Work::Amend(None, Amendment::envelope(old, new));
+        self.send(set, &at.upload, work).await.map(drop)
     }
 
     async fn amend(

@@ -18,7 +18,7 @@ use ledger::{Command, Job, JobState, KeysChange, Ledger, Progress, ProposeError}
 use seal::{Envelope, Kind, SealError, WrappedKey};
 use store::{ListedUpload, ListedVersion, Properties, Store, UploadsRequest};
 use tokio::time::{Instant, sleep};
-use types::{BucketId, Head, ObjectKey, VersionId};
+use types::{BucketId, Head, ObjectKey, Order, VersionId};
 
 use self::target::{Aim, Target};
 use crate::pace::{Paces, pause};
@@ -58,10 +58,17 @@ enum Error {
     Ledger(#[from] ProposeError),
     #[error("the system has no randomness")]
     Random,
-    #[error("an upload is still open under the old key")]
+    #[error("an upload that is still open cannot change its kind of encryption")]
     OpenUpload,
     #[error("it waits for nodes that may not know of it, and write under old keys: {0}")]
     Lagging(String),
+}
+
+/// What has an envelope.
+#[derive(Clone, Copy)]
+enum Subject {
+    Version(VersionId),
+    Upload(Order),
 }
 
 /// What became of a version or an upload.
@@ -197,8 +204,13 @@ impl Rewrapper {
         let mut visits = Vec::new();
         for entry in page {
             if let ListedVersion::Version { key, head, .. } = entry {
-                visits
-                    .push(async move { (self.visit(aim, bucket, &key, head.version).await, key) });
+                visits.push(async move {
+                    (
+                        self.visit(aim, bucket, &key, Subject::Version(head.version))
+                            .await,
+                        key,
+                    )
+                });
             }
         }
         let outcomes: Vec<_> = stream::iter(visits).buffered(AT_ONCE).collect().await;
@@ -215,25 +227,19 @@ impl Rewrapper {
     }
 
     /// Waits for drives and key servers that do not answer, until the job is cancelled.
-    async fn visit(
-        &self,
-        aim: &Aim<'_>,
-        bucket: BucketId,
-        key: &str,
-        version: VersionId,
-    ) -> Outcome {
+    async fn visit(&self, aim: &Aim<'_>, bucket: BucketId, key: &str, subject: Subject) -> Outcome {
         use store::Error::{
-            DeleteMarker, NoSuchKey, NoSuchVersion, PreconditionFailed, Unavailable,
+            DeleteMarker, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed, Unavailable,
         };
         let mut outcome = Outcome::default();
         let mut has_waited = false;
         loop {
-            let done = self
-                .version(aim, (bucket, key, version), &mut outcome)
-                .await;
+            let done = self.rewrap(aim, (bucket, key, subject), &mut outcome).await;
             outcome.error = done.err();
             match outcome.error {
-                Some(Error::Store(NoSuchKey | NoSuchVersion | DeleteMarker { .. })) => {
+                Some(Error::Store(
+                    NoSuchKey | NoSuchVersion | NoSuchUpload | DeleteMarker { .. },
+                )) => {
                     return Outcome::default();
                 }
                 Some(Error::Store(PreconditionFailed)) => {}
@@ -251,27 +257,46 @@ impl Rewrapper {
         }
     }
 
-    async fn version(
+    async fn rewrap(
         &self,
         aim: &Aim<'_>,
-        (bucket, key, version): (BucketId, &str, VersionId),
+        (bucket, key, subject): (BucketId, &str, Subject),
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
-        let key = ObjectKey::parse(key).map_err(store::Error::from)?;
-        let found = self.store.find(bucket, &key, Some(version)).await?;
-        let plan = self.plan(aim, bucket, (&found.head, &found.properties), outcome);
+        let (store, key) = (
+            &self.store,
+            ObjectKey::parse(key).map_err(store::Error::from)?,
+        );
+        let (head, properties) = match subject {
+            Subject::Version(version) => {
+                let found = store.find(bucket, &key, Some(version)).await?;
+                (found.head, found.properties)
+            }
+            Subject::Upload(id) => {
+                let upload = store.upload(bucket, &key, id).await?;
+                (upload.head, upload.properties)
+            }
+        };
+        let plan = self.plan(aim, bucket, (&head, &properties), outcome);
         let (Some((old, kind, outer)), Some(had)) = (plan.await?, &outcome.key) else {
             return Ok(());
         };
-        let context = found
-            .properties
-            .context(self.store.deployment(), bucket, &key);
+        let context = properties.context(store.deployment(), bucket, &key);
         let data_key = old.open(&self.keyring.open(bucket, had).await?, &context)?;
         let mut salt = [0; 32];
         getrandom::fill(&mut salt).map_err(|_| Error::Random)?;
         let new = Envelope::seal(kind, &outer, &context, &data_key, salt);
-        let _pass = self.store.enter(bucket);
-        self.store.rewrap(bucket, &key, version, &old, &new).await?;
+        let _pass = store.enter(bucket);
+        match subject {
+            Subject::Version(version) => store.rewrap(bucket, &key, version, &old, &new).await?,
+            // The entity tags of its parts were made for the kind that it has.
+            Subject::Upload(_)
+                if old.kind().context().is_some() != new.kind().context().is_some() =>
+            {
+                return Err(Error::OpenUpload);
+            }
+            Subject::Upload(id) => store.rewrap_upload(bucket, &key, id, &old, &new).await?,
+        }
         outcome.key = new.kind().key().cloned();
         outcome.is_rewrapped = true;
         Ok(())
@@ -307,7 +332,7 @@ impl Rewrapper {
         Ok(Some((envelope, Kind::of_server(key, context), outer)))
     }
 
-    /// Counts open uploads. They keep their envelope until they are objects.
+    /// Re-wraps open uploads.
     async fn uploads(
         &self,
         aim: &Aim<'_>,
@@ -325,17 +350,8 @@ impl Rewrapper {
         loop {
             let page = self.store.list_uploads(&request).await?;
             for entry in page.entries {
-                if let ListedUpload::Upload(key, id, upload) = entry {
-                    let mut outcome = Outcome::default();
-                    let plan = self.plan(
-                        aim,
-                        bucket,
-                        (&upload.head, &upload.properties),
-                        &mut outcome,
-                    );
-                    outcome.error = plan
-                        .await
-                        .map_or_else(Some, |plan| plan.map(|_| Error::OpenUpload));
+                if let ListedUpload::Upload(key, id, _) = entry {
+                    let outcome = self.visit(aim, bucket, &key, Subject::Upload(id)).await;
                     outcome.count(name, &key, progress);
                     request.after = Some((key, Some(id)));
                 }

@@ -53,7 +53,9 @@ impl Aim<'_> {
             && has_one(&batch.metadata, of.headers.iter().chain(&of.user));
         let (master, context) = match &batch.encryption {
             // Clients take the entity tag of SSE-S3 for the MD5 of the bytes, which this one is not.
-            Encryption::Server if matches!(head.etag, Etag::Md5(_)) => (None, Some(String::new())),
+            Encryption::Server if kind.context().is_some() && matches!(head.etag, Etag::Md5(_)) => {
+                (None, Some(String::new()))
+            }
             Encryption::Server => (None, None),
             Encryption::Named(master) => (master.clone(), Some(batch.context.clone())),
         };
