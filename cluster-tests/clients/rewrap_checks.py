@@ -11,6 +11,7 @@ from admin_checks import SECRET, admin, new_user
 from client_checks import client
 from harness import KIB, MIB, Server, body, check, equal, refused, sign, soon
 from sse_checks import CANARY, decoded, found_nowhere, load_census
+from watch_checks import new_keeper
 
 ALIAS = "mycluster1"
 
@@ -179,6 +180,13 @@ def a_batch_job_gives_the_objects_that_it_names_another_key():
             got = s3.get_object(Bucket=bucket, Key=name)
             equal((got["Body"].read().decode(), got.get("SSEKMSKeyId")), (name, "arn:aws:kms:tenant" if name == "in/meant" else None))
         equal(run(mc("batch", "generate", ALIAS, "keyrotate").replace("BUCKET", bucket)), (4, 0), "by the template")
+        keeper, place = new_keeper()
+        keeper.takes = True
+        (mc.home / "job.yaml").write_text(f"{definition}\n    notify:\n      endpoint: {place}\n      token: Bearer hush")
+        name = mc.records("batch", "start", ALIAS, "job.yaml")[0]["result"]["id"]
+        soon("its end is told", lambda: keeper.records)
+        equal([(token, news["jobID"], news["complete"]) for token, news in keeper.records], [("Bearer hush", name, True)], "what is told")
+        equal("hush" in mc("batch", "describe", ALIAS, name), False, "the token in its description")
 
 
 @check

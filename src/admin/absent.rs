@@ -21,8 +21,6 @@ const REPLICATION: &str = "There is no replication to other deployments yet.";
 // What is not there of requests that are served.
 pub(crate) const JOBS: &str =
     "Batch jobs rotate keys; they do not replicate or expire objects yet.";
-pub(crate) const JOB_NEWS: &str =
-    "Jobs notify nobody: leave `notify` out, and follow them with `batch status`.";
 pub(crate) const SETTING: &str = "Buckets have no such setting yet.";
 pub(crate) const EVENTS: &str =
     "There is no replication, tiering, expiry or FTP yet that could be followed.";

@@ -1,6 +1,7 @@
 //! Jobs that re-wrap objects: MinIO's batch jobs of the type `keyrotate`, and one for all that is behind.
 
 mod definition;
+mod news;
 
 use access::of_kms;
 use auth::Action;
@@ -10,6 +11,7 @@ use s3wire::{ErrorCode, Query, S3Error};
 use serde_json::{Value, json};
 
 use crate::call::{self, Answer, Call, answer, nothing, of_ledger, time};
+pub use news::tell_of_jobs;
 
 const TYPE: &str = "keyrotate";
 
@@ -77,7 +79,8 @@ impl JobOp {
             Self::Describe(name) => {
                 let batch = find(&call.state, &name)?.1.batch.as_ref();
                 let all = "# Every object that is not under the newest version of its key.\n";
-                let text = batch.map_or(all, |batch| &batch.definition).to_owned();
+                let text =
+                    batch.map_or(all.to_owned(), |batch| definition::shown(&batch.definition));
                 Ok(call::of_kind("application/yaml", text.into()))
             }
             Self::Cancel(name) => {

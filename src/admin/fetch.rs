@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use auth::SecretKey;
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, HOST};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::uri::Scheme;
 use http::{Method, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -28,7 +28,7 @@ pub(crate) async fn fetch(
     tls: &TlsConnector,
 ) -> io::Result<Bytes> {
     let shown = access.map(|access| format!("Bearer {}", access.reveal()));
-    match ask(Method::GET, place, shown, tls).await? {
+    match ask(Method::GET, place, shown, Bytes::new(), tls).await? {
         (StatusCode::OK, document) => Ok(document),
         (status, _) => Err(io::Error::other(format!("it answers {status}"))),
     }
@@ -39,6 +39,7 @@ pub(crate) async fn ask(
     method: Method,
     place: &Uri,
     shown: Option<String>,
+    document: Bytes,
     tls: &TlsConnector,
 ) -> io::Result<(StatusCode, Bytes)> {
     let target = place.path_and_query().map_or("/", |target| target.as_str());
@@ -51,12 +52,17 @@ pub(crate) async fn ask(
     if let Some(shown) = shown {
         request = request.header(AUTHORIZATION, shown);
     }
-    let request = request.body(Empty::new()).map_err(io::Error::other)?;
+    if !document.is_empty() {
+        request = request.header(CONTENT_TYPE, "application/json");
+    }
+    let request = request
+        .body(Full::new(document))
+        .map_err(io::Error::other)?;
     timeout(WAIT, send(request, place, tls)).await?
 }
 
 async fn send(
-    request: Request<Empty<Bytes>>,
+    request: Request<Full<Bytes>>,
     place: &Uri,
     tls: &TlsConnector,
 ) -> io::Result<(StatusCode, Bytes)> {
@@ -87,12 +93,13 @@ pub(crate) fn names_link_local(place: &str) -> bool {
 
 /// Connects to the server of a URL, unless its address is link-local.
 pub async fn connect_to(place: &Uri) -> io::Result<TcpStream> {
-    let usual = if place.scheme() == Some(&Scheme::HTTPS) {
-        443
-    } else {
-        80
-    };
-    connect(host_of(place), place.port_u16().unwrap_or(usual)).await
+    connect(host_of(place), port_of(place)).await
+}
+
+/// The port of a URL, named or not.
+pub fn port_of(place: &Uri) -> u16 {
+    let is_secure = place.scheme() == Some(&Scheme::HTTPS);
+    place.port_u16().unwrap_or(if is_secure { 443 } else { 80 })
 }
 
 fn host_of(place: &Uri) -> &str {
@@ -114,7 +121,7 @@ pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-async fn say<S>(stream: S, request: Request<Empty<Bytes>>) -> io::Result<(StatusCode, Bytes)>
+async fn say<S>(stream: S, request: Request<Full<Bytes>>) -> io::Result<(StatusCode, Bytes)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

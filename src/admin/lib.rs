@@ -47,6 +47,7 @@ mod users;
 mod vitals;
 mod wish;
 
+pub use batch::tell_of_jobs;
 pub use call::AnswerBody;
 pub use certificate::ClientCertificate;
 pub use deployment::{
@@ -54,7 +55,7 @@ pub use deployment::{
     ServiceAction,
 };
 pub use door::Door;
-pub use fetch::connect_to;
+pub use fetch::{connect_to, port_of};
 pub use follow::{Follow, Lines, Traced};
 pub use heal::{HealOrder, HealRefusal, HealReport, HealState, HealedKey, Scope};
 pub use insight::{Insight, Rows};

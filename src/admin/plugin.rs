@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Owner, SecretKey, encoded};
+use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri};
 use rustls::ClientConfig;
@@ -81,7 +82,7 @@ impl Plugin {
         let place = with_token(&self.config.place, token).map_err(io::Error::other)?;
         let shown = self.config.authorization.as_ref();
         let shown = shown.map(|shown| shown.reveal().to_owned());
-        let (status, document) = ask(Method::POST, &place, shown, &self.tls).await?;
+        let (status, document) = ask(Method::POST, &place, shown, Bytes::new(), &self.tls).await?;
         match status {
             StatusCode::OK => {}
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => return Ok(None),

@@ -15,6 +15,7 @@ use members::DriveFact;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use s3::Quotas;
 use s3wire::Domains;
+use store::Store;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
@@ -428,16 +429,7 @@ impl Chores {
             ));
         }
         ushers.spawn(inventory::keep(counts, counted, paces.clone(), tell));
-        let keyring = Arc::new(keyring(config, store.deployment(), &ledger));
-        ushers.spawn(Arc::clone(&keyring).watch());
-        let rewrapper = Rewrapper {
-            ledger: Arc::clone(&ledger),
-            store: Arc::clone(&store),
-            keyring: Arc::clone(&keyring),
-            paces: paces.clone(),
-            clock_ms: cluster::clock_ms,
-        };
-        ushers.spawn(rewrapper.run());
+        let keyring = keep_keys(config, (&ledger, &store), paces, &mut ushers);
         ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
         let stats = Arc::clone(upkeep.stats());
         ushers.spawn(upkeep::renew_leases(
@@ -464,6 +456,29 @@ impl Chores {
         self.ushers.shutdown().await;
         self.upkeep.stop().await;
     }
+}
+
+/// The keys of objects, with what watches their source and does their jobs.
+fn keep_keys(
+    config: &Config,
+    (ledger, store): (&Arc<Ledger>, &Arc<Store>),
+    paces: &Paces,
+    tasks: &mut JoinSet<()>,
+) -> Arc<Keyring> {
+    let keyring = Arc::new(keyring(config, store.deployment(), ledger));
+    tasks.spawn(Arc::clone(&keyring).watch());
+    let rewrapper = Rewrapper {
+        ledger: Arc::clone(ledger),
+        store: Arc::clone(store),
+        keyring: Arc::clone(&keyring),
+        paces: paces.clone(),
+        clock_ms: cluster::clock_ms,
+    };
+    tasks.spawn(rewrapper.run());
+    let authorities = config.webhooks.authorities.clone();
+    let tls = move || tls::client_config(&authorities);
+    tasks.spawn(admin::tell_of_jobs(Arc::clone(ledger), tls));
+    keyring
 }
 
 /// Leaves the other nodes, stops the ledger and writes out what only the drives' logs hold.

@@ -1,5 +1,6 @@
 //! The YAML of a `keyrotate` job (MinIO manual, "Batch Key Rotation").
 
+use http::Uri;
 use ledger::{Batch, Encryption};
 use s3wire::{ErrorCode, S3Error, parse_iso8601};
 use serde::Deserialize;
@@ -7,6 +8,8 @@ use serde::de::IgnoredAny;
 use types::{Timestamp, duration};
 
 use crate::absent;
+use crate::fetch::names_link_local;
+use crate::settings::HIDDEN;
 
 /// The ledger keeps it.
 const LEN_MAX: usize = 8 << 10;
@@ -50,6 +53,19 @@ struct Flags {
 #[derive(Deserialize)]
 struct Notify {
     endpoint: Option<String>,
+    token: Option<String>,
+}
+
+impl Notify {
+    /// Where to, unless that is no place that may be asked.
+    fn place(&self) -> Option<Uri> {
+        let text = self
+            .endpoint
+            .as_ref()
+            .filter(|text| !names_link_local(text))?;
+        let is_web = |place: &Uri| matches!(place.scheme_str(), Some("http" | "https"));
+        text.parse().ok().filter(is_web)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -86,12 +102,11 @@ pub(super) fn read(document: &[u8], now: Timestamp) -> Result<Batch, S3Error> {
     let job = all.keyrotate.filter(|job| job.api_version == "v1");
     let job = job.ok_or_else(|| wrong("it begins with `keyrotate:` and `apiVersion: v1`"))?;
     let flags = job.flags.unwrap_or_default();
-    if flags
+    let notify = flags
         .notify
-        .and_then(|notify| filled(notify.endpoint))
-        .is_some()
-    {
-        return Err(absent::part(absent::JOB_NEWS));
+        .filter(|notify| filled(notify.endpoint.clone()).is_some());
+    if notify.is_some_and(|notify| notify.place().is_none()) {
+        return Err(wrong("the endpoint to notify is a URL, and not link-local"));
     }
     let encryption = match job.encryption.r#type.as_str() {
         "sse-s3" => Encryption::Server,
@@ -129,6 +144,32 @@ pub(super) fn read(document: &[u8], now: Timestamp) -> Result<Batch, S3Error> {
         metadata: filter.metadata.into_iter().flatten().map(header).collect(),
         master: master(filter.kmskey),
     })
+}
+
+fn notify_of(text: &str) -> Option<Notify> {
+    let all: Definition = serde_norway::from_str(text).ok()?;
+    all.keyrotate?.flags?.notify
+}
+
+/// Who wants to hear of the end of a job that was read, and by which `Authorization`.
+pub(super) fn whom_to_tell(text: &str) -> Option<(Uri, Option<String>)> {
+    let notify = notify_of(text)?;
+    Some((notify.place()?, filled(notify.token)))
+}
+
+/// A job as it is told again: without that token.
+pub(super) fn shown(text: &str) -> String {
+    let hide = || {
+        filled(notify_of(text)?.token)?;
+        let mut all: serde_norway::Value = serde_norway::from_str(text).ok()?;
+        let notify = all
+            .get_mut("keyrotate")?
+            .get_mut("flags")?
+            .get_mut("notify")?;
+        *notify.get_mut("token")? = HIDDEN.into();
+        Some(serde_norway::to_string(&all).unwrap_or_default())
+    };
+    hide().unwrap_or_else(|| text.to_owned())
 }
 
 fn bound(
@@ -186,8 +227,8 @@ mod tests {
                 ErrorCode::XMinioAdminInvalidArgument,
             ),
             (
-                "notify: {endpoint: 'https://example.org'}",
-                ErrorCode::NotImplemented,
+                "notify: {endpoint: 'http://169.254.169.254'}",
+                ErrorCode::XMinioAdminInvalidArgument,
             ),
         ] {
             assert_eq!(with(flags), Err(code), "{flags}");

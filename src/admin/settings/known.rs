@@ -3,7 +3,7 @@
 /// The kind of settings that are not told again.
 const SECRET: &str = "secret";
 /// What is told instead.
-pub(super) const HIDDEN: &str = "*redacted*";
+pub(crate) const HIDDEN: &str = "*redacted*";
 /// The settings that say where another service is, without which it is none.
 pub(crate) const PLACES: [&str; 4] = ["config_url", "endpoint", "server_addr", "url"];
 
