@@ -145,7 +145,7 @@ impl Stopped {
             |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
         let formed = looked.form(None, elsewhere)?;
         let secret = secret::kept(&place.config, &formed.drives()).await?;
-        let secret = secret.ok_or(IntentError::NoSecret)?;
+        let secret = secret.ok_or_else(|| IntentError::NoSecret(secret::place(&place.config)))?;
         let me = place.me;
         let credentials = Authority::new(&secret.node_seed())?.credentials(me)?;
         let peers = Peers::new(me, credentials, place.nodes.clone());

@@ -53,8 +53,15 @@ pub enum IntentError {
         set: u16,
     },
     /// The deployment was formed, and its cluster secret is nowhere.
-    #[error("the cluster secret of this deployment is neither given nor on its drives")]
-    NoSecret,
+    #[error(
+        "the cluster secret of this deployment is not in {0}: say where it is, by SARSEN_CLUSTER_SECRET or SARSEN_STATE_DIR"
+    )]
+    NoSecret(String),
+    /// The ledger does not open with the one that was found.
+    #[error(
+        "the cluster secret in {0} does not open the ledger: it is that of another deployment, or all copies of the ledger are damaged"
+    )]
+    OtherSecret(String),
     /// The state directory cannot be used.
     #[error("{path}: {source}")]
     StateDirectory {
@@ -91,7 +98,7 @@ pub(crate) async fn begin(config: &Config, formed: &Formed) -> Result<Begun, Int
         added: formed.added.clone(),
         ..LedgerConfig::alone(drives, secret, NODE)
     });
-    let ledger = ledger.await?;
+    let ledger = ledger.await.map_err(|error| secret::blame(config, error))?;
     ledger.ready(LEDGER_WAIT).await?;
     seat_drives(&ledger, formed).await?;
     remember_pools(formed).await?;

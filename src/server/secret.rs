@@ -19,6 +19,23 @@ pub(crate) fn is_shared(config: &Config) -> bool {
     config.cluster_secret.is_none() && config.state_dir.is_none()
 }
 
+/// Where it is looked for.
+pub(crate) fn place(config: &Config) -> String {
+    match (&config.cluster_secret, &config.state_dir) {
+        (Some(_), _) => "SARSEN_CLUSTER_SECRET".to_owned(),
+        (None, Some(directory)) => directory.join(FILE).display().to_string(),
+        (None, None) => "the shares on the drives".to_owned(),
+    }
+}
+
+/// Says from where the secret came, if that is why the ledger does not open.
+pub(crate) fn blame(config: &Config, error: ledger::Error) -> IntentError {
+    match error {
+        ledger::Error::WrongSecret => IntentError::OtherSecret(place(config)),
+        error => error.into(),
+    }
+}
+
 /// The secret of a node that is alone; a new deployment makes one.
 pub(crate) async fn own(
     config: &Config,
@@ -30,7 +47,7 @@ pub(crate) async fn own(
     }
     let unused = fresh || is_shared(config) && ledger::is_empty(drives).await?;
     if !unused {
-        return Err(IntentError::NoSecret);
+        return Err(IntentError::NoSecret(place(config)));
     }
     let made = ClusterSecret::make()?;
     keep(config, drives, &made).await?;

@@ -342,7 +342,9 @@ async fn open_ledger(
         live: Arc::new(live),
         snapshot_every: ledger::SNAPSHOT_EVERY,
     });
-    Ok(opened.await?)
+    Ok(opened
+        .await
+        .map_err(|error| secret::blame(&place.config, error))?)
 }
 
 /// Waits for a majority of the nodes.

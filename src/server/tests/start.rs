@@ -232,6 +232,29 @@ fn a_set_keeps_its_size_and_a_deployment_its_sets() {
 }
 
 #[test]
+fn a_secret_that_is_missing_or_wrong_is_named_with_its_place() {
+    let home = Arc::new(tempfile::tempdir().unwrap());
+    let state = [("SARSEN_STATE_DIR", "state")];
+    start_in(Arc::clone(&home), &state, &["d{1...4}"]).stop();
+    let other = "5a".repeat(32);
+    for (variables, words) in [
+        (&[][..], "is not in the shares on the drives: "),
+        (
+            &[("SARSEN_STATE_DIR", "new")],
+            "is not in new/cluster-secret: ",
+        ),
+        (
+            &[("SARSEN_CLUSTER_SECRET", &other)],
+            "in SARSEN_CLUSTER_SECRET does not open the ledger: ",
+        ),
+    ] {
+        let line = refused_in(home.path(), variables, &["d{1...4}"]);
+        assert!(line.contains(words), "{line}");
+    }
+    start_in(home, &state, &["d{1...4}"]).stop();
+}
+
+#[test]
 fn one_bad_drive_is_offline_loudly_and_the_rest_serves() {
     type Damage = (&'static str, fn(&Path), &'static str);
     let table: [Damage; 5] = [
