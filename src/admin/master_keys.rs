@@ -135,8 +135,8 @@ impl KeyOp {
 /// What `info` says of keys, without waiting for their source.
 pub(crate) fn service(keyring: &Keyring) -> Value {
     let (source, trouble) = (keyring.source(), keyring.health().trouble);
-    let advice =
-        "Keys derive from the cluster secret, which the nodes keep: a key server is safer.";
+    let advice = "Keys derive from the cluster secret, which half of a node's drives give away unless \
+        SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET keep it elsewhere: a key server is safer.";
     json!({
         "status": state(trouble.as_ref()),
         "endpoint": source.endpoints().join(","),
@@ -160,8 +160,8 @@ async fn status(keyring: &Keyring) -> Value {
 
 fn state(trouble: Option<&Error>) -> &'static str {
     match trouble {
-        Some(Error::Unavailable(_)) => "offline",
-        _ => "online",
+        Some(_) => "offline",
+        None => "online",
     }
 }
 

@@ -33,7 +33,7 @@ impl Family<'_> {
         Ok(ServerConfig {
             service,
             endpoints,
-            default_key: self.required("KEY_NAME")?.value,
+            default_key: s3wire::key_name(&self.required("KEY_NAME")?.value).to_owned(),
             authorities: self
                 .authorities
                 .iter()
