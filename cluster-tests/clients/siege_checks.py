@@ -1,12 +1,16 @@
 """Clients that keep what others need: turns, buffers, connections, files."""
 
 import contextlib
+import http.client
+import json
 import socket
 import ssl
 import time
 import urllib.parse
 
-from harness import MIB, Server, body, check, equal, refused
+from admin_checks import SECRET, admin, new_user
+from harness import MIB, Server, body, check, equal, refused, sign
+from minio.crypto import encrypt
 
 ANSWER_SECONDS = 15
 
@@ -89,3 +93,26 @@ def connections_leave_files_for_the_drives():
                 stack.enter_context(strangers.wrap_socket(connection))
         stays_usable(server, bucket)
         equal("Too many open files" in server.log.read_text(), False, "files ran out")
+
+
+def held_back(server, name):
+    """The head of a request by which a user changes their own secret; and its body."""
+    path, document = "/minio/admin/v3/add-user", encrypt(json.dumps({"secretKey": SECRET, "status": "enabled"}).encode(), SECRET)
+    headers = sign("PUT", server.address, path, f"accessKey={name}", {"content-length": str(len(document))}, document, SECRET, name)
+    connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=30)
+    connection.request("PUT", f"{path}?accessKey={name}", None, headers)
+    return connection, document
+
+
+@check
+def a_user_who_holds_bodies_back_stops_no_operator_and_does_not_come_back(server):
+    for verb in ("user_disable", "user_remove"):
+        name, s3 = new_user(server, "readwrite")
+        waiting = [held_back(server, name) for _ in range(6)]
+        getattr(admin(server), verb)(name)
+        for connection, document in waiting:
+            connection.send(document)
+            # Had the operator waited, these would be too late by now.
+            equal(connection.getresponse().status, 403, f"a change after {verb}")
+            connection.close()
+        refused("InvalidAccessKeyId", s3.list_buckets)

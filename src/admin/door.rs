@@ -17,7 +17,7 @@ use ledger::Ledger;
 use s3wire::{Domains, ErrorCode, S3Error};
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use types::Timestamp;
 
@@ -27,14 +27,16 @@ use crate::deployment::Deployment;
 use crate::follow::Places;
 use crate::ldap::Ldap;
 use crate::look::Look;
-use crate::op::Op;
+use crate::op::{BODY_MAX, Op};
 use crate::sessions::{self, Ending};
 use crate::task::Task;
 use crate::{groups, keys, policies, root, speed, users};
 
 /// Requests served at once: to read or write an encrypted document takes 64 MiB.
 const CALLS_MAX: usize = 4;
-/// How long it may take to come.
+/// Of those that need no right, so many at once wait for a turn: everybody can send them, and operators queue behind.
+const OWN_CALLS_MAX: usize = 3;
+/// How long a body may take to come.
 const BODY_WAIT: Duration = Duration::from_secs(10);
 const VERSION: &str = "/minio/admin/v3/";
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
@@ -47,6 +49,7 @@ pub struct Door {
     keyring: Arc<Keyring>,
     directory: Option<Arc<Ldap>>,
     turns: Semaphore,
+    own_turns: Semaphore,
     places: Places,
 }
 
@@ -66,6 +69,7 @@ impl Door {
             keyring,
             directory,
             turns: Semaphore::new(CALLS_MAX),
+            own_turns: Semaphore::new(OWN_CALLS_MAX),
             places: Places::default(),
         }
     }
@@ -121,39 +125,32 @@ impl Door {
         let identified = self.identify(head, now).await?;
         let op = Op::parse(&head.method, path, query)?;
         let op = op.ok_or_else(|| absent(path))?;
-        let context = || access::context(&head.headers, caller, now);
-        let asker = Arc::new(self.access.asker(&identified, context));
-        served.asker = Some(Arc::clone(&asker));
-        let permit = permit(&asker, &identified, &op, &self.keyring)?;
+        let mut admit = |identified: &Identified| {
+            let context = || access::context(&head.headers, caller, now);
+            let asker = Arc::new(self.access.asker(identified, context));
+            served.asker = Some(Arc::clone(&asker));
+            let permit = permit(&asker, identified, &op, &self.keyring)?;
+            Ok::<_, S3Error>((asker, permit))
+        };
+        let (asker, _) = admit(&identified)?;
+        let (body, _turns) = self.receive(incoming, &op, &asker, &identified).await?;
+        // Whoever held a body back may have lost the right meanwhile.
+        let identified = self.identify_here(head, now).await?;
+        let (asker, permit) = admit(&identified)?;
         let secret = self.access.secret(&identified);
         let secret = secret.ok_or(ErrorCode::AccessDenied)?;
-        let Identified {
-            verified, state, ..
-        } = identified;
-        let incoming = match op {
-            Op::Task(Task::Look(Look::Sink)) => {
-                speed::swallow(incoming).await?;
-                None
-            }
-            _ => Some(incoming),
-        };
-        let turn = self.turns.acquire().await;
-        let _turn = turn.map_err(|_| ErrorCode::ServiceUnavailable)?;
         let call = Call {
             permit,
             asker,
             now,
-            state,
+            state: identified.state,
             ledger: Arc::clone(&self.ledger),
             deployment: Arc::clone(&self.deployment),
             directory: self.directory.clone(),
             keyring: Arc::clone(&self.keyring),
             places: self.places.clone(),
             secret,
-            body: match incoming {
-                Some(incoming) => body(incoming, verified.as_ref(), op.body_max()).await?,
-                None => Bytes::new(),
-            },
+            body,
         };
         let (by, action) = (call.by().to_owned(), call.permit.action().as_str());
         let done = act(op, call).await;
@@ -170,24 +167,46 @@ impl Door {
         done
     }
 
+    /// The body of a request, and its turn. Nobody has a turn while a small one comes.
+    async fn receive(
+        &self,
+        incoming: Incoming,
+        op: &Op,
+        asker: &Asker,
+        identified: &Identified,
+    ) -> Result<(Bytes, [Option<SemaphorePermit<'_>>; 2]), S3Error> {
+        let (state, verified) = (&identified.state, identified.verified.as_ref());
+        let mut turn = None;
+        let body = match op {
+            Op::Task(Task::Look(Look::Sink)) => {
+                speed::swallow(incoming).await?;
+                Bytes::new()
+            }
+            _ => {
+                if op.body_max() > BODY_MAX {
+                    turn = self.turns.acquire().await.ok();
+                }
+                body(incoming, verified, op.body_max()).await?
+            }
+        };
+        let is_root = matches!(asker.identity(), Identity::Root(_));
+        let own = match !is_root && op.need(state, call::me(asker.identity(), state)).is_own {
+            true => self.own_turns.acquire().await.ok(),
+            false => None,
+        };
+        if turn.is_none() {
+            turn = self.turns.acquire().await.ok();
+        }
+        Ok((body, [own, turn]))
+    }
+
     /// Who sent a request, by what is intended at this moment everywhere.
     async fn identify(&self, head: &Parts, now: Timestamp) -> Result<Identified, S3Error> {
         if !head.headers.contains_key(AUTHORIZATION) {
             return Err(ErrorCode::AccessDenied.into());
         }
-        let view = RequestView {
-            method: &head.method,
-            path: head.uri.path(),
-            query: head.uri.query().unwrap_or_default(),
-            headers: &head.headers,
-        };
-        let domains = Domains::default();
-        let identify = || {
-            self.access
-                .identify(&view, &domains, Endpoint::s3(None), now)
-        };
         // Strangers do not get as far as to have the ledger asked.
-        identify().await?;
+        self.identify_here(head, now).await?;
         if let Err(error) = self.ledger.barrier().await {
             tracing::warn!(%error, "nobody says how users and policies are now");
             // Operators are told all the same that this is so.
@@ -195,7 +214,21 @@ impl Door {
                 return Err(ErrorCode::ServiceUnavailable.into());
             }
         }
-        identify().await
+        self.identify_here(head, now).await
+    }
+
+    /// The same by what this node knows.
+    async fn identify_here(&self, head: &Parts, now: Timestamp) -> Result<Identified, S3Error> {
+        let view = RequestView {
+            method: &head.method,
+            path: head.uri.path(),
+            query: head.uri.query().unwrap_or_default(),
+            headers: &head.headers,
+        };
+        let domains = Domains::default();
+        self.access
+            .identify(&view, &domains, Endpoint::s3(None), now)
+            .await
     }
 }
 

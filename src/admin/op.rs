@@ -16,7 +16,7 @@ use crate::sessions::Ending;
 use crate::task::Task;
 
 /// The longest document of most requests.
-const BODY_MAX: usize = 262_272;
+pub(crate) const BODY_MAX: usize = 262_272;
 
 /// A request, with its arguments read.
 #[derive(Debug, PartialEq, Eq)]

@@ -92,10 +92,15 @@ pub(crate) async fn add(name: String, call: &Call) -> Result<Answer, S3Error> {
         "disabled" => false,
         _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
     };
-    call.change(IdentityChange::SetUser {
-        credential,
-        enabled,
-    })
+    call.change(
+        match enabled && call.asker.identity().user() == Some(&credential.access_key) {
+            true => IdentityChange::SetSecret { credential },
+            false => IdentityChange::SetUser {
+                credential,
+                enabled,
+            },
+        },
+    )
     .await?;
     match wanted.is_empty() {
         true => Ok(done()),

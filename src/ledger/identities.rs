@@ -149,6 +149,11 @@ pub enum IdentityChange {
         /// Whether they may do anything at all.
         enabled: bool,
     },
+    /// A user has another secret, if they are still there: it makes and enables nobody.
+    SetSecret {
+        /// How they sign.
+        credential: Credential,
+    },
     /// A directory knows this user, who was here before or not.
     KnowUser {
         /// Their distinguished name.
@@ -296,6 +301,10 @@ impl Identities {
                 credential,
                 enabled,
             } => self.set_user(credential, *enabled, entry, now_ms),
+            IdentityChange::SetSecret { credential } => {
+                let enabled = self.user(&credential.access_key)?.enabled;
+                self.set_user(credential, enabled, entry, now_ms)
+            }
             IdentityChange::KnowUser {
                 name,
                 login,
