@@ -379,3 +379,22 @@ def keys_of_root_outlive_another_root():
         refused("AccessDenied", program.delete_bucket, Bucket="made-by-a-program")
         told = json.loads(admin(server, "another-root", "another-root-secret").get_service_account(whole[0]))
         equal(told["parentUser"], "another-root", "whose the key is")
+
+
+@check
+def what_is_denied_is_not_had_by_the_name_of_its_null_version(server):
+    at = {"Bucket": server.bucket(), "Key": "k"}
+    server.client().put_object(Body=b"x", **at)
+    _, s3 = new_user(server, "readwrite", new_policy(server, statement("Deny", ["s3:GetObject", "s3:DeleteObject"], "*")))
+    refused("AccessDenied", s3.get_object, VersionId="null", **at)
+    refused("AccessDenied", s3.delete_object, VersionId="null", **at)
+    told = s3.delete_objects(Bucket=at["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": "null"}]})
+    equal([error["Code"] for error in told["Errors"]], ["AccessDenied"], "among many")
+
+
+@check
+def a_group_without_members_is_removed_as_go_programs_ask(server):
+    for members, removes in (([], False), (None, True)):
+        document = json.dumps({"group": "of-go", "members": members, "isRemove": removes}).encode()
+        equal(server.signed("PUT", "/minio/admin/v3/update-group-members", document)[0], 200, members)
+    declined("XMinioAdminNoSuchGroup", admin(server).group_info, "of-go")

@@ -7,6 +7,7 @@ import json
 from admin_checks import SECRET, admin, declined, key_of, new_policy, new_user, policy, sealed, statement
 from guest_checks import by, hosts, session as session_of
 from harness import check, equal, refused
+from minio.crypto import encrypt
 from minio.error import MinioAdminException
 from sts_checks import ROLE, assume, service
 
@@ -90,3 +91,19 @@ def a_key_whose_policy_is_taken_away_has_its_owners(server):
     s3.list_objects_v2(Bucket=bucket)
     info = json.loads(own.get_service_account(key))
     equal((info["impliedPolicy"], "s3:*" in info["policy"]), (True, True), "what is told of it")
+
+
+@check
+def a_bound_on_lives_counts_whichever_way_it_is_written(server):
+    def bound(effect, operator):
+        return new_policy(server, {"Effect": effect, "Action": "admin:CreateServiceAccount", "Condition": {operator: {"svc:DurationSeconds": "7200"}}})
+
+    other, now = new_user(server)[0], datetime.datetime.now(datetime.timezone.utc)
+    near, far = ((now + datetime.timedelta(hours=hours)).strftime("%FT%TZ") for hours in (1, 3))
+    own = admin(server, new_user(server, bound("Deny", "NumericGreaterThanIfExists"))[0], SECRET)
+    key_of(own, expiration=near)
+    declined("AccessDenied", own.add_service_account, expiration=far)
+    chief = new_user(server, bound("Allow", "NumericLessThanIfExists"))[0]
+    for end, want in ((near, 200), (far, 403)):
+        document = encrypt(json.dumps({"targetUser": other, "accessKey": f"only-a-name-{want}", "expiration": end}).encode(), SECRET)
+        equal(server.signed("PUT", "/minio/admin/v3/add-service-account", document, user=chief, secret=SECRET)[0], want, f"for another, until {end}")

@@ -203,8 +203,8 @@ impl Access {
         let mut policies = policies
             .iter()
             .filter_map(|policy| self.policies.named(&state, policy));
-        policies
-            .any(|policy| policy.denies(Some(name), Action::AssumeRoleWithWebIdentity, &context))
+        let action = Action::AssumeRoleWithWebIdentity;
+        policies.any(|policy| policy.denies(Some(name), action, &Resource::Service, &context))
     }
 
     /// The secret of whoever signed, for documents that nobody else may read.

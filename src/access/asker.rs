@@ -119,22 +119,30 @@ impl Asker {
         permit.map_err(|Denied| ErrorCode::AccessDenied.into())
     }
 
-    /// Refuses what was allowed, if a policy denies it now that one more key is known.
-    pub fn confirm(
-        &self,
-        state: &State,
-        action: Action,
-        key: &str,
-        value: &str,
-    ) -> Result<(), S3Error> {
-        let (say, mut context) = (self.say(state, &Resource::Service)?, self.context.clone());
+    /// The same one, now that one more key is known.
+    #[must_use]
+    pub fn knowing(&self, key: &str, value: &str) -> Self {
+        let mut context = self.context.clone();
         context.set(key, value);
-        match say
-            .user
-            .iter()
-            .chain(&say.key)
-            .any(|policy| policy.denies(self.identity.user(), action, &context))
-        {
+        Self {
+            identity: self.identity.clone(),
+            context,
+            policies: Arc::clone(&self.policies),
+        }
+    }
+
+    /// Refuses what a policy denies, whether or not any allows it.
+    pub fn unless_denied(
+        &self,
+        say: &Say,
+        action: Action,
+        resource: &Resource,
+        more: &Context,
+    ) -> Result<(), S3Error> {
+        let (user, mut context) = (self.identity.user(), self.context.clone());
+        context.extend(more);
+        let mut policies = say.user.iter().chain(&say.key).chain(&say.bucket);
+        match policies.any(|policy| policy.denies(user, action, resource, &context)) {
             true => Err(ErrorCode::AccessDenied.into()),
             false => Ok(()),
         }

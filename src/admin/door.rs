@@ -1,5 +1,6 @@
 //! The one entry of the admin API: a request is identified, permitted and only then read and acted upon.
 
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -261,8 +262,15 @@ fn permit(
     if is_refused {
         return Err(ErrorCode::AccessDenied.into());
     }
+    // How long a key is to live is in its document: it is enough for now that some life is allowed.
+    let briefest = matches!(op, Op::AddKey).then(|| keys::briefest(asker));
+    let askers = || [asker].into_iter().chain(&briefest);
     let mut refused = ErrorCode::AccessDenied.into();
-    for action in need.any_of {
+    for (action, asker) in need
+        .any_of
+        .iter()
+        .flat_map(|action| repeat(action).zip(askers()))
+    {
         let asked = match need.is_own {
             true => asker.may_with_own(state, *action),
             false => asker.may(state, *action, op.resource(keyring)),

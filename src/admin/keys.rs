@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use auth::{Action, Owner, Policy};
+use access::Asker;
+use auth::{Action, Context, Owner, Policy, Resource};
 use ledger::{Credential, IdentityChange, ProgramKey};
 use s3wire::{ErrorCode, S3Error, parse_iso8601};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,8 @@ const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
 /// How long a key may live that has an end, in milliseconds: from a quarter of an hour to a year.
 const LIFE_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
+/// What policies call that, in seconds.
+const LIFE: &str = "svc:DurationSeconds";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -112,31 +115,28 @@ pub(crate) fn fresh(credential: Credential, owner: Option<String>) -> ProgramKey
 /// Makes a key for oneself, or for somebody else if that is allowed.
 pub(crate) async fn add(call: &Call) -> Result<Answer, S3Error> {
     let new: NewKey = call.secret_document().await?;
-    let target = new.target_user.filter(|user| !user.is_empty());
-    let owner = target.unwrap_or_else(|| call.owner().to_owned());
-    if owner != call.me() {
-        call.authorize(Action::CreateServiceAccount)?;
-    }
+    let given = |key: Option<String>| key.filter(|key| !key.is_empty());
+    let made = Credential::random().map_err(|_| ErrorCode::InternalError)?;
+    let credential = Credential {
+        access_key: given(new.access_key).unwrap_or(made.access_key),
+        secret_key: given(new.secret_key).unwrap_or(made.secret_key),
+    };
+    let mut key = fresh(credential, None);
+    new.about.put(&mut key, call.now.as_millis())?;
+    let owner = given(new.target_user).unwrap_or_else(|| call.owner().to_owned());
+    let (asker, action) = (with_life(&key, call), Action::CreateServiceAccount);
+    match owner == call.me() {
+        true => asker.may_with_own(&call.state, action)?,
+        false => asker.may(&call.state, action, Resource::Service)?,
+    };
     let is_here = owner == call.root() || call.state.identities.users.contains_key(&owner);
     let owner = match call.directory {
         Some(_) if !is_here => call.meet(&owner).await?,
         _ => Some(owner),
     };
     let owner = owner.ok_or(ErrorCode::XMinioAdminNoSuchUser)?;
-    let given = |key: Option<String>| key.filter(|key| !key.is_empty());
-    let credential = match (given(new.access_key), given(new.secret_key)) {
-        (Some(access_key), Some(secret_key)) => Credential {
-            access_key,
-            secret_key,
-        },
-        (None, None) => Credential::random().map_err(|_| ErrorCode::InternalError)?,
-        _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
-    };
-    check_credential(&credential)?;
-    let owner = Some(owner).filter(|owner| owner != call.root());
-    let mut key = fresh(credential, owner);
-    new.about.put(&mut key, call.now.as_millis())?;
-    confirm_life(&key, call)?;
+    check_credential(&key.credential)?;
+    key.owner = Some(owner).filter(|owner| owner != call.root());
     let (credential, expires_ms) = (key.credential.clone(), key.expires_ms);
     let (key, replaces) = (Box::new(key), None);
     call.change(IdentityChange::SetKey { key, replaces })
@@ -149,19 +149,16 @@ pub(crate) async fn add(call: &Call) -> Result<Answer, S3Error> {
     .await
 }
 
-/// Policies may bound how long keys live. One without an end outlives any bound.
-fn confirm_life(key: &ProgramKey, call: &Call) -> Result<(), S3Error> {
-    let seconds = key
-        .expires_ms
-        .unwrap_or(u64::MAX)
-        .saturating_sub(call.now.as_millis())
-        / 1000;
-    call.asker.confirm(
-        &call.state,
-        Action::CreateServiceAccount,
-        "svc:DurationSeconds",
-        &seconds.to_string(),
-    )
+/// Whoever asks for this key: policies may bound how long keys live. One without an end outlives any bound.
+fn with_life(key: &ProgramKey, call: &Call) -> Asker {
+    let ends_ms = key.expires_ms.unwrap_or(u64::MAX);
+    let seconds = ends_ms.saturating_sub(call.now.as_millis()) / 1000;
+    call.asker.knowing(LIFE, &seconds.to_string())
+}
+
+/// Whoever asks for a key with the shortest life.
+pub(crate) fn briefest(asker: &Asker) -> Asker {
+    asker.knowing(LIFE, &(LIFE_MS.start() / 1000).to_string())
 }
 
 #[derive(Deserialize)]
@@ -191,7 +188,9 @@ pub(crate) async fn update(name: &str, call: &Call) -> Result<Answer, S3Error> {
     }
     changes.about.put(&mut key, call.now.as_millis())?;
     if key.expires_ms != known.expires_ms {
-        confirm_life(&key, call)?;
+        let (asker, action) = (with_life(&key, call), Action::CreateServiceAccount);
+        let say = asker.say(&call.state, &Resource::Service)?;
+        asker.unless_denied(&say, action, &Resource::Service, &Context::default())?;
     }
     let key = Box::new(key);
     call.change(IdentityChange::SetKey { key, replaces })

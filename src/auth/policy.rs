@@ -226,12 +226,15 @@ impl Policy {
             .any(|one| one.resources.others || one.resources.named.iter().any(means))
     }
 
-    /// Whether it denies somebody what is done to no resource.
-    pub fn denies(&self, user: Option<&str>, action: Action, context: &Context) -> bool {
-        self.say(
-            None,
-            &Question::new(user, action, &Resource::Service, context),
-        ) == Some(Effect::Deny)
+    /// Whether it denies somebody something.
+    pub fn denies(
+        &self,
+        user: Option<&str>,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> bool {
+        self.say(None, &Question::new(user, action, resource, context)) == Some(Effect::Deny)
     }
 
     /// Whether it asks which tags an object has.

@@ -112,9 +112,24 @@ pub(crate) async fn permit_version(
             Err(error) => return Err(of_store(&error)),
         }
     }
-    let permit = asker.may_by(&say, action, resource, &of_version(version, &tags))?;
+    let more = of_version(version, &tags);
+    // Where there never were versions, the null version is just another name of the object.
+    let is_plain = known.is_some_and(|bucket| bucket.versioning == ledger::Versioning::Off);
+    if let Some(plain) = unversioned(action).filter(|_| is_plain) {
+        asker.unless_denied(&say, plain, &resource, &more)?;
+    }
+    let permit = asker.may_by(&say, action, resource, &more)?;
     let by_tags = asks.then_some(say);
     Ok(Granted { permit, by_tags })
+}
+
+/// The action on the current version, for one that reads or deletes a named version.
+fn unversioned(action: Action) -> Option<Action> {
+    match action {
+        Action::GetObjectVersion => Some(Action::GetObject),
+        Action::DeleteObjectVersion => Some(Action::DeleteObject),
+        _ => None,
+    }
 }
 
 /// What policies may ask of a version.
