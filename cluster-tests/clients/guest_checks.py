@@ -128,8 +128,8 @@ def guests_may_what_their_provider_says():
         for code, claims in [("InvalidIdentityToken", {"aud": "another"}), ("InvalidIdentityToken", {"iss": "https://another"}), ("ExpiredTokenException", {"exp": 1}),
                              ("InvalidIdentityToken", {"signer": RSA.generate(2048)}), ("AccessDenied", {"policy": ""})]:
             refused(code, ask, server, provider.token(**claims))
-        nobody = server.client(**assume(server, provider.token(policy="not-there")))
-        refused("AccessDenied", nobody.list_buckets)
+        refused("AccessDenied", ask, server, provider.token(policy="not-there"))
+        server.client(**assume(server, provider.token(policy=["not-there", "readwrite"]))).list_buckets()
         # They are neither root nor a user of that name, whatever they may.
         name, _ = new_user(server)
         chief = administrator(server, assume(server, provider.token(sub=name, policy="consoleAdmin")))

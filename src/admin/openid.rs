@@ -8,9 +8,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Owner, SecretKey};
+use auth::{Owner, SecretKey, built_in};
 use http::Uri;
 use http::uri::Scheme;
+use ledger::Identities;
 use rustls::ClientConfig;
 use s3wire::{ErrorCode, S3Error};
 use serde::Deserialize;
@@ -87,6 +88,7 @@ pub(crate) struct Ticket {
 pub(crate) async fn guest(
     providers: &[OpenId],
     ticket: &Ticket,
+    identities: &Identities,
     now: Timestamp,
 ) -> Result<Guest, S3Error> {
     if providers.is_empty() {
@@ -105,7 +107,7 @@ pub(crate) async fn guest(
     });
     let mut refused = S3Error::from(ErrorCode::InvalidIdentityToken);
     for openid in asked {
-        match openid.guest(ticket, now).await {
+        match openid.guest(ticket, identities, now).await {
             Err(error) if error.code == ErrorCode::InvalidIdentityToken => {}
             // Another one may still know them.
             Err(error) if error.code == ErrorCode::ServiceUnavailable => refused = error,
@@ -163,7 +165,12 @@ impl OpenId {
     }
 
     /// Who a ticket is for, if the provider signed it for this server.
-    async fn guest(&self, ticket: &Ticket, now: Timestamp) -> Result<Guest, S3Error> {
+    async fn guest(
+        &self,
+        ticket: &Ticket,
+        identities: &Identities,
+        now: Timestamp,
+    ) -> Result<Guest, S3Error> {
         let token = Token::read(ticket.token.reveal()).ok_or(ErrorCode::InvalidIdentityToken)?;
         let mut known = self.known.lock().await;
         let is_fresh = |known: &Known| known.since.is_some_and(|since| since.elapsed() < KEYS_LIFE);
@@ -189,7 +196,12 @@ impl OpenId {
             claims.add(more).ok_or(ErrorCode::InvalidIdentityToken)?;
         }
         let role = self.provider.role.clone();
-        let policies = role.unwrap_or_else(|| claims.names(&self.provider.claim));
+        let policies = role.unwrap_or_else(|| {
+            // A claim such as `groups` names much that is no policy.
+            let mut names = claims.names(&self.provider.claim);
+            names.retain(|name| identities.policies.contains_key(name) || built_in(name).is_some());
+            names
+        });
         if policies.is_empty() {
             return Err(ErrorCode::AccessDenied.into());
         }

@@ -205,7 +205,9 @@ impl TokenService {
                 });
             }
             Proof::Ticket(ticket, grant) => {
-                let guest = openid::guest(&self.others.openid, ticket, now).await?;
+                let state = self.ledger.view();
+                let guest =
+                    openid::guest(&self.others.openid, ticket, &state.identities, now).await?;
                 claims = guest.claims;
                 for (key, values) in &claims {
                     values.iter().for_each(|value| context.set(key, value));

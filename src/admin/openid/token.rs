@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::CLAIMS;
 use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
-    RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RsaParameters, RsaPublicKeyComponents,
-    UnparsedPublicKey,
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED, ED25519,
+    RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512,
+    RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters,
+    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,6 +18,8 @@ use types::Timestamp;
 
 /// How far the provider's clock may be ahead, in seconds.
 const AHEAD: f64 = 60.0;
+/// For whom the access tokens of Keycloak say that they are, unless it is told otherwise: its own page of accounts.
+const KEYCLOAK: &str = "account";
 /// The longest name of a guest.
 const SUBJECT_MAX: usize = 255;
 
@@ -106,7 +109,12 @@ impl<'a> Token<'a> {
             ("RSA", "RS384") => rsa(&RSA_PKCS1_2048_8192_SHA384),
             ("RSA", "RS512") => rsa(&RSA_PKCS1_2048_8192_SHA512),
             ("RSA", "PS256") => rsa(&RSA_PSS_2048_8192_SHA256),
-            ("EC", "ES256") => self.is_signed_by_p256(key),
+            ("RSA", "PS384") => rsa(&RSA_PSS_2048_8192_SHA384),
+            ("RSA", "PS512") => rsa(&RSA_PSS_2048_8192_SHA512),
+            ("EC", "ES256") => self.is_signed_on(key, "P-256", &ECDSA_P256_SHA256_FIXED),
+            ("EC", "ES384") => self.is_signed_on(key, "P-384", &ECDSA_P384_SHA384_FIXED),
+            ("EC", "ES512") => self.is_signed_on(key, "P-521", &ECDSA_P521_SHA512_FIXED),
+            ("OKP", "EdDSA") => self.is_signed_on(key, "Ed25519", &ED25519),
             _ => None,
         };
         verified.is_some()
@@ -123,13 +131,21 @@ impl<'a> Token<'a> {
             .ok()
     }
 
-    fn is_signed_by_p256(&self, key: &Key) -> Option<()> {
-        if key.crv.as_deref() != Some("P-256") {
+    fn is_signed_on(
+        &self,
+        key: &Key,
+        curve: &str,
+        how: &'static dyn VerificationAlgorithm,
+    ) -> Option<()> {
+        if key.crv.as_deref() != Some(curve) {
             return None;
         }
-        let (x, y) = (decoded(key.x.as_deref()?)?, decoded(key.y.as_deref()?)?);
-        let point = [&[4], &x[..], &y[..]].concat();
-        let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point);
+        let x = decoded(key.x.as_deref()?)?;
+        let point = match key.kty.as_str() {
+            "EC" => [&[4], &x[..], &decoded(key.y.as_deref()?)?[..]].concat(),
+            _ => x,
+        };
+        let key = UnparsedPublicKey::new(how, point);
         key.verify(self.signed.as_bytes(), &self.signature).ok()
     }
 
@@ -142,6 +158,9 @@ impl<'a> Token<'a> {
     ) -> Result<Claims, ErrorCode> {
         let claims = self.claims;
         let is_for_client = match &claims.aud {
+            Names::One(name) if name == KEYCLOAK && name != client => {
+                claims.azp.as_deref() == Some(client)
+            }
             Names::One(name) => name == client,
             // With others who may have it, the one for whom it was made must be named.
             Names::Many(names) => {
@@ -207,7 +226,10 @@ impl Claims {
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::rand::SystemRandom;
-    use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+    use aws_lc_rs::signature::{
+        ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING,
+        ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+    };
     use serde_json::json;
 
     use super::*;
@@ -258,6 +280,7 @@ mod tests {
         for (name, value) in [
             ("iss", json!("https://other")),
             ("aud", json!("another")),
+            ("aud", json!("account")),
             ("aud", json!(["sarsen", "another"])),
             ("nbf", json!(1_800_000_061)),
             ("sub", json!("")),
@@ -278,6 +301,34 @@ mod tests {
         }
         let forged = guest(&token(&header, &good, &other), &key);
         assert_eq!(forged, Err(ErrorCode::SignatureDoesNotMatch));
+    }
+
+    #[test]
+    fn each_curve_and_the_access_tokens_of_keycloak_are_known() {
+        let claims = json!({"iss": "https://idp", "sub": "ann", "aud": "account", "azp": "sarsen", "exp": 2e9});
+        let text = |part: &[u8]| URL_SAFE_NO_PAD.encode(part);
+        let is_ann = |token: String, key: Value| {
+            let key = serde_json::from_value(key).unwrap();
+            assert_eq!(guest(&token, &key), Ok("ann".to_owned()));
+        };
+        for (alg, crv, how) in [
+            ("ES384", "P-384", &ECDSA_P384_SHA384_FIXED_SIGNING),
+            ("ES512", "P-521", &ECDSA_P521_SHA512_FIXED_SIGNING),
+        ] {
+            let pair = EcdsaKeyPair::generate(how).unwrap();
+            let point = &pair.public_key().as_ref()[1..];
+            let (x, y) = point.split_at(point.len() / 2);
+            let key = json!({"kty": "EC", "crv": crv, "x": text(x), "y": text(y)});
+            is_ann(token(&json!({ "alg": alg }), &claims, &pair), key);
+        }
+        let pair = Ed25519KeyPair::generate().unwrap();
+        let parts = [json!({"alg": "EdDSA"}), claims];
+        let signed = parts
+            .map(|part| text(part.to_string().as_bytes()))
+            .join(".");
+        let signature = text(pair.sign(signed.as_bytes()).as_ref());
+        let key = json!({"kty": "OKP", "crv": "Ed25519", "x": text(pair.public_key().as_ref())});
+        is_ann(format!("{signed}.{signature}"), key);
     }
 
     #[test]

@@ -246,7 +246,7 @@ pub const SUBSYSTEMS: [Subsystem; 10] = [
                 "client_secret",
                 "",
                 SECRET,
-                "for a console, as the next two",
+                "for a console, as the next three",
             ),
             Key::new("scopes", "", "csv", "what it asks the provider for"),
             Key::new(
@@ -254,6 +254,12 @@ pub const SUBSYSTEMS: [Subsystem; 10] = [
                 "",
                 "url",
                 "where the provider sends people back",
+            ),
+            Key::new(
+                "redirect_uri_dynamic",
+                "off",
+                "on|off",
+                "whether that is wherever they came from",
             ),
             Key::new(
                 "claim_name",
