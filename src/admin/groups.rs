@@ -15,8 +15,8 @@ use crate::users::status;
 #[serde(rename_all = "camelCase")]
 struct Members {
     group: String,
-    #[serde(default)]
-    members: BTreeSet<String>,
+    /// Go writes an empty list as `null`.
+    members: Option<BTreeSet<String>>,
     #[serde(default)]
     group_status: String,
     #[serde(default)]
@@ -26,7 +26,7 @@ struct Members {
 /// Makes users members of a group, or takes them out. To take out nobody is to remove the group.
 pub(crate) async fn update(call: &Call) -> Result<Answer, S3Error> {
     let asked: Members = call.document()?;
-    let (group, users) = (asked.group, asked.members);
+    let (group, users) = (asked.group, asked.members.unwrap_or_default());
     check_name(&group)?;
     // It would be on until the next request.
     if group.is_empty() || !asked.is_remove && asked.group_status == "disabled" {

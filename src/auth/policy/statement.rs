@@ -178,6 +178,7 @@ fn principals(written: Principals) -> Result<Vec<Principal>, String> {
         return Ok(vec![Principal::Anyone]);
     };
     let invalid = || "Invalid principal in policy".to_owned();
+    let odd_user = || format!("{}: a user is arn:aws:iam:::user/NAME", invalid());
     let mut all = Vec::new();
     for (kind, Many(names)) in kinds {
         for name in names {
@@ -190,7 +191,7 @@ fn principals(written: Principals) -> Result<Vec<Principal>, String> {
                     let user = user.and_then(|user| user.split_once(":user/"));
                     let user =
                         user.filter(|(_, name)| !name.is_empty() && !name.contains(['*', '?']));
-                    Principal::User(user.ok_or_else(invalid)?.1.to_owned())
+                    Principal::User(user.ok_or_else(odd_user)?.1.to_owned())
                 }
             });
         }
