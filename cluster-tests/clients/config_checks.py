@@ -9,8 +9,9 @@ from admin_checks import SECRET, admin, declined, new_user
 from client_checks import client
 from directory import PASSWORD, Directory
 from guest_checks import Provider, accepted, assume
-from harness import Server, check, equal, refused, sign, soon
+from harness import MIB, Server, check, equal, refused, sign, soon
 from ldap_checks import ANN, ask
+from tamper_checks import files
 
 
 def listed(server):
@@ -221,3 +222,32 @@ def a_provider_that_cannot_be_asked_is_not_taken():
         mc("admin", "config", "set", "mycluster1", "scanner", "speed=slow")
         mc("idp", "ldap", "disable", "mycluster1")
         mc.refused("cannot be asked", "idp", "ldap", "enable", "mycluster1")
+
+
+@check
+def new_objects_get_the_parity_that_was_set_last():
+    def shards(key):
+        """The length of the shard files of a new object, in MiB."""
+        before = files(server.drives[0])
+        s3.put_object(Bucket=bucket, Key=key, Body=bytes(12 * MIB))
+        soon("the drive has it", lambda: files(server.drives[0]) - before)
+        return [path.stat().st_size // MIB for path in files(server.drives[0]) - before]
+
+    with Server() as server:
+        s3, bucket, mc = server.client(), server.bucket(), client(server)
+        words = "admin", "config", "set", "mycluster1", "storage_class"
+        equal(shards("two"), [6], "by default")
+        mc.refused("takes at most EC:2", *words, "standard=EC:3")
+        mc(*words, "standard=EC:1")
+        equal(shards("one"), [4], "as it was set")
+        server.stop()
+        server.start()
+        equal(shards("later"), [4], "after a restart")
+        equal(json.loads(admin(server).info())["backend"]["standardSCParity"], 1, "what is told")
+        equal(s3.get_object(Bucket=bucket, Key="two")["Body"].read(), bytes(12 * MIB), "the older one")
+
+
+@check
+def no_webhook_leads_to_a_node(server):
+    for host in ("127.0.0.1", "localhost"):
+        client(server).refused("is a node of this deployment", "admin", "config", "set", "mycluster1", "audit_webhook:self", f"endpoint=http://{host}:{server.port}/")

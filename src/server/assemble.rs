@@ -283,6 +283,9 @@ fn front(
     let node = Arc::clone(node);
     let tuned = Tuned::new(config.clone(), &begun.ledger, move |config| {
         pace.send_replace(config.pace);
+        for pool in &config.pools {
+            node.store.set_classes(pool.classes);
+        }
         if let Err(error) = node.sources.told.audit.tune(&config.webhooks) {
             tracing::error!(%error, "a webhook is told nothing by this node");
         }

@@ -146,8 +146,8 @@ impl Deployment for Overview {
                 named: named().unwrap_or_default(),
                 sets: 0,
                 drives: set.seats.len(),
-                standard: set.classes.standard,
-                reduced: set.classes.reduced,
+                standard: self.node.classes(set).standard,
+                reduced: self.node.classes(set).reduced,
             });
             pool.sets += 1;
         }

@@ -190,7 +190,7 @@ impl ThisNode {
             }
         };
         let seats = self.formed.sets.iter().flat_map(|set| {
-            let geometry = set.classes.standard;
+            let geometry = self.classes(set).standard;
             set.seats.iter().map(move |seat| (seat, geometry))
         });
         seats
@@ -199,11 +199,16 @@ impl ThisNode {
             .collect()
     }
 
+    /// The codes of new objects in a set, as settings have them now.
+    pub(crate) fn classes(&self, set: &Set<Arc<Seat>>) -> Classes {
+        self.store.classes(set.at.0).unwrap_or(set.classes)
+    }
+
     /// Whether nobody asked for another parity.
     fn default_classes(&self) -> bool {
         let is_default = |set: &Set<Arc<Seat>>| {
             let default = Classes::new(set.seats.len(), None, None);
-            default.is_ok_and(|default| default == set.classes)
+            default.is_ok_and(|default| default == self.classes(set))
         };
         self.formed.sets.iter().all(is_default)
     }
@@ -224,7 +229,7 @@ impl Node for ThisNode {
             let own = |seat: &Seat| seat.node() == self.formed.me && online(seat);
             SetHealth {
                 at: set.at,
-                geometry: set.classes.standard,
+                geometry: self.classes(set).standard,
                 online: count(&online),
                 local: count(&own),
                 healing: count(&|seat| seat.status() == Status::Joining),

@@ -8,6 +8,7 @@ use drive::{Drive, Register, RowAnswer, Rows, RowsRequest, Status, Want};
 use erasure::Codec;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
+use placement::Classes;
 use quorum::{Ballot, Places, Rule, Shard, Sighting, left_out};
 use seal::Binder;
 use types::{DeploymentId, Epoch, Geometry, Head, Kind, Slot, StorageClass};
@@ -53,8 +54,10 @@ pub(crate) struct ErasureSet {
     /// Its number in other processes' words: the pool, and the set within it. They may know other pools.
     pub(crate) abroad: usize,
     pub(crate) drives: Vec<Arc<dyn Drive>>,
+    /// The code that it began with. What goes by this holds for any other, too, or is a guess at what is fastest.
     pub(crate) standard: Geometry,
-    reduced: Geometry,
+    /// The codes of new objects.
+    pub(crate) classes: parking_lot::RwLock<Classes>,
     pub(crate) holder: Holder,
     pub(crate) buffers: BufferPool,
     pub(crate) md5: Arc<Md5Lanes>,
@@ -137,7 +140,10 @@ impl ErasureSet {
             number,
             abroad,
             standard: config.standard,
-            reduced: config.reduced,
+            classes: parking_lot::RwLock::new(Classes {
+                standard: config.standard,
+                reduced: config.reduced,
+            }),
             holder: Holder::new(config.membership),
             codecs: parking_lot::Mutex::new(Vec::new()),
             drives: config.drives,
@@ -153,9 +159,10 @@ impl ErasureSet {
 
     /// The code for a new object of this class: with drives away, more parity (design 4.4).
     pub(crate) fn geometry(&self, class: StorageClass) -> Geometry {
+        let classes = *self.classes.read();
         let geometry = match class {
-            StorageClass::Standard => self.standard,
-            StorageClass::Reduced => self.reduced,
+            StorageClass::Standard => classes.standard,
+            StorageClass::Reduced => classes.reduced,
         };
         geometry.degraded(self.len() - self.writable())
     }

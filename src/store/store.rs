@@ -168,6 +168,21 @@ impl Store {
         self.pools.map().is_used(pool)
     }
 
+    /// New objects get these codes in all sets of as many drives.
+    pub fn set_classes(&self, classes: placement::Classes) {
+        for set in &self.sets {
+            if set.len() == classes.standard.drives() {
+                *set.classes.write() = classes;
+            }
+        }
+    }
+
+    /// The codes of new objects in a pool.
+    pub fn classes(&self, pool: u16) -> Option<placement::Classes> {
+        let set = self.sets.iter().find(|set| set.pool == pool)?;
+        Some(*set.classes.read())
+    }
+
     /// Whether every set that is used has enough drives to write.
     pub fn writable(&self) -> bool {
         self.pools.used(&self.sets).iter().all(|set| {

@@ -105,7 +105,7 @@ const WEBHOOK: &[Key] = &[
 ];
 
 /// All settings, by the names of their subsystems.
-pub const SUBSYSTEMS: [Subsystem; 10] = [
+pub const SUBSYSTEMS: [Subsystem; 11] = [
     Subsystem {
         name: "api",
         about: "how many requests are served, and when uploads are given up",
@@ -343,5 +343,24 @@ pub const SUBSYSTEMS: [Subsystem; 10] = [
             "string",
             "the region of signatures; any without it",
         )],
+    },
+    Subsystem {
+        name: "storage_class",
+        about: "how many drives of a set new objects can lose",
+        is_many: false,
+        keys: &[
+            Key::new(
+                "standard",
+                "",
+                "string",
+                "the parity, such as EC:4; by the size of the set without it",
+            ),
+            Key::new(
+                "rrs",
+                "",
+                "string",
+                "that of objects with the class REDUCED_REDUNDANCY",
+            ),
+        ],
     },
 ];

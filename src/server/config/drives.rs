@@ -46,18 +46,7 @@ pub(crate) fn read(
     let number = |setting: Setting| setting.read(|text| text.parse().ok(), "a number of drives");
     let pools = pools(&arguments, set_drives.map(number).transpose()?)?;
     let several = pools.len() > 1;
-    let parity = |name| match settings.value(name) {
-        Some(setting) => setting
-            .value
-            .parse()
-            .map(Some)
-            .map_err(|error: placement::Error| setting.wrong(error.to_string())),
-        None => Ok(None::<Parity>),
-    };
-    let (standard, reduced) = (
-        parity("STORAGE_CLASS_STANDARD")?,
-        parity("STORAGE_CLASS_RRS")?,
-    );
+    let (standard, reduced) = parities(settings)?;
     let mut nodes = Nodes::default();
     let mut endpoint = |drive: &String| endpoint(drive, &mut nodes, port);
     let pools = (0..).zip(pools).map(|(number, pool)| {
@@ -81,6 +70,22 @@ pub(crate) fn read(
     warnings.extend(shared(&pools, &nodes));
     warnings.extend(hanging(&pools, &nodes));
     Ok(Drives { pools, nodes })
+}
+
+/// What is wished for `STANDARD`, and for `REDUCED_REDUNDANCY`.
+pub(super) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Option<Parity>), Error> {
+    let parity = |name| match settings.value(name) {
+        Some(setting) => setting
+            .value
+            .parse()
+            .map(Some)
+            .map_err(|error: placement::Error| setting.wrong(error.to_string())),
+        None => Ok(None),
+    };
+    Ok((
+        parity("STORAGE_CLASS_STANDARD")?,
+        parity("STORAGE_CLASS_RRS")?,
+    ))
 }
 
 fn arguments_of(

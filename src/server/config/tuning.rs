@@ -5,13 +5,14 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use placement::Classes;
 use types::duration;
 use upkeep::Pace;
 
 use crate::config::error::Error;
 use crate::config::settings::{Setting, Settings};
 use crate::config::values::switch;
-use crate::config::{Config, Limits, guests, webhooks};
+use crate::config::{Config, Limits, drives, guests, webhooks};
 
 /// What a start was told, to be read again together with settings. There are secrets among it.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -48,8 +49,13 @@ impl Config {
         variables.extend(self.told.variables.clone());
         let settings = Settings::new(&variables, Path::new(NO_SECRETS))?;
         let (requests_max, request_wait) = admission(&settings)?;
-        let mut warnings = Vec::new();
+        let (mut warnings, mut pools) = (Vec::new(), self.pools.clone());
+        let (standard, reduced) = drives::parities(&settings)?;
+        for pool in &mut pools {
+            pool.classes = Classes::new(pool.classes.standard.drives(), standard, reduced)?;
+        }
         Ok(Self {
+            pools,
             // It has older names, too.
             region: match &self.region {
                 None => region(&settings)?,
