@@ -41,7 +41,8 @@ pub trait Deployment: Insight {
     /// Whether nodes could go by these settings; else why not.
     fn check(&self, settings: &Settings) -> Result<(), String>;
 
-    /// Fails unless the OpenID providers and the directory answer, as far as `new` has them otherwise than `old`.
+    /// Fails unless the OpenID providers and the directory answer, and webhooks lead elsewhere than to nodes, as far as
+    /// `new` has them otherwise than `old`.
     fn probe_providers(&self, old: &Settings, new: &Settings) -> Asked<Result<(), String>>;
 
     /// The variable of this node that goes before a setting, with its value. It is named without a prefix.

@@ -4,6 +4,7 @@ mod insight;
 mod providers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use members::{DriveFact, Facts};
 use tokio::sync::Mutex;
 use types::{BucketId, NodeId, Timestamp};
 
+use crate::assemble::interfaces;
 use crate::cluster::{Ties, drive_fact};
 use crate::colleagues::Colleagues;
 use crate::config::{Config, Endpoint};
@@ -56,6 +58,17 @@ impl Overview {
             began: Instant::now(),
             measuring: Arc::default(),
         }
+    }
+
+    /// Every host and port by which a node is known to be reached.
+    fn places(&self) -> Vec<String> {
+        let mut places: Vec<String> = self.start.nodes.values().map(ToString::to_string).collect();
+        for at in &self.node.listening {
+            let all = at.ip().is_unspecified().then(interfaces);
+            let own = all.into_iter().flatten().chain([at.ip()]);
+            places.extend(own.map(|ip| SocketAddr::new(ip, at.port()).to_string()));
+        }
+        places
     }
 
     /// What nodes say of themselves.
@@ -288,10 +301,14 @@ impl Deployment for Overview {
     }
 
     fn probe_providers(&self, old: &Settings, new: &Settings) -> Asked<Result<(), String>> {
-        let old = self.start.tuned(old).ok().map(|config| config.guests);
-        let new = self.start.tuned(new).map(|config| config.guests);
-        let new = new.map_err(|error| error.to_string());
-        Box::pin(async move { providers::probe(old, new?).await })
+        let old = self.start.tuned(old).unwrap_or_else(|_| self.start.clone());
+        let new = self.start.tuned(new).map_err(|error| error.to_string());
+        let nodes = self.places();
+        Box::pin(async move {
+            let new = new?;
+            providers::check_apart(&old.webhooks, &new.webhooks, &nodes).await?;
+            providers::probe(old.guests, new.guests).await
+        })
     }
 
     fn variable(&self, name: &str) -> Option<(String, String)> {
