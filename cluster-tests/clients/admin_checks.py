@@ -4,14 +4,13 @@ import io
 import itertools
 import json
 
-from harness import PASSWORD, USER, Server, body, check, equal, refused
+from harness import PASSWORD, SECRET, USER, Server, body, check, equal, refused
 from minio.credentials import StaticProvider
 from minio.crypto import decrypt
 from minio.error import MinioAdminException
 from minio.minioadmin import MinioAdmin
 from urllib3 import HTTPResponse, PoolManager, Retry
 
-SECRET = "a-secret-of-a-user"
 NUMBERS = itertools.count(1)
 
 

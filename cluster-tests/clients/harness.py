@@ -7,6 +7,7 @@ import http.client
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import socket
@@ -27,6 +28,10 @@ TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BINARY = pathlib.Path(os.environ.pop("SARSEN_BINARY", TARGET / "release/sarsen"))
 TOOLS = pathlib.Path(sys.executable).parent
 USER, PASSWORD, REGION = "client-suite", "client-suite-secret", "us-east-1"
+# That of users, and the variables that hold others: none may be in any log.
+SECRET, SECRET_NAME = "a-secret-of-a-user", re.compile("(SECRET|SECRET_KEY|SECRET_ID|PASSWORD|PASSWD|TOKEN)$")
+# With LOG_LEVEL=trace all servers say all that they can.
+LEVEL = {"SARSEN_LOG": os.environ["LOG_LEVEL"]} if "LOG_LEVEL" in os.environ else {}
 KIB, MIB = 1 << 10, 1 << 20
 START_SECONDS = 30
 NO_RETRIES = {"retries": {"max_attempts": 0}}
@@ -115,6 +120,10 @@ class Server:
         shutil.rmtree(self.home, ignore_errors=True)
         if not kind and "panicked at" in log:
             raise AssertionError(f"the server panicked: {log[log.index('panicked at'):][:500]}")
+        told = [value for name, value in self.variables.items() if SECRET_NAME.search(name) and len(value) >= 8]
+        leaked = [secret for secret in (PASSWORD, SECRET, *told) if secret in log]
+        if not kind and leaked:
+            raise AssertionError(f"secrets in the log: {next(line for line in log.splitlines() if leaked[0] in line)[:500]}")
 
     def add_pool(self, count):
         """Names a pool of new directories, for the next start; returns them."""
@@ -138,7 +147,7 @@ class Server:
         inherited = {name: value for name, value in os.environ.items()
                      if not name.startswith(("SARSEN_", "MINIO_", "AWS_"))}
         # SARSEN_DEV takes drives in memory too, where the temporary directory lies there.
-        environment = {**inherited, "HOME": str(self.home), "SARSEN_DEV": "on",
+        environment = {**inherited, "HOME": str(self.home), "SARSEN_DEV": "on", **LEVEL,
                        "SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD, **self.variables}
         command = [*self.limits, BINARY, "server", "--address", self.address, *self.flags, *self.named]
         with open(self.log, "ab") as log:
