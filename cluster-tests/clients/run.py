@@ -28,6 +28,7 @@ import damage_checks  # noqa: E402,F401
 import deployment_checks  # noqa: E402,F401
 import edge_checks  # noqa: E402,F401
 import effect_checks  # noqa: E402,F401
+import flag_checks  # noqa: E402,F401
 import flip_checks  # noqa: E402,F401
 import form_checks  # noqa: E402,F401
 import grammar_checks  # noqa: E402,F401

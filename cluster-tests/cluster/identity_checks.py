@@ -9,6 +9,7 @@ import client_checks
 import config_checks
 import deployment_checks
 import effect_checks
+import flag_checks
 import grammar_checks
 import operator_checks
 import session_checks
@@ -166,6 +167,13 @@ def the_client_works_through_one_node_after_another(plan):
 def commands_count_on_every_node_as_soon_as_they_return(plan):
     with Lab(plan.nodes, drives=1) as lab:
         effect_checks.give_commands(lab.start().front)
+
+
+@check
+@needs(3)
+def the_client_pings_each_node(plan):
+    with Lab(plan.nodes, drives=1) as lab:
+        flag_checks.ping_each_node(lab.start().front)
 
 
 @check

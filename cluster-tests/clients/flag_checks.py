@@ -1,0 +1,37 @@
+"""Flags of `mc`'s manual, by what they bring about."""
+
+import json
+
+from client_checks import Client, client
+from grammar_checks import ALIAS
+from harness import PASSWORD, USER, Server, check, equal
+
+
+@check
+def mc_flags_ping_until_the_first_answer():
+    with Server(drives=1) as server:
+        mc = client(server)
+        equal([len(mc("ping", flag, ALIAS).splitlines()) for flag in ("-x", "-xa")], [1, 1], "answers of one that is there")
+        server.stop()
+        code, output, _ = mc.ended("ping", "--exit", "--error-count", 2, "-i", 0, ALIAS)
+        equal((code, len(output.splitlines())), (1, 2), "exit code and tries while it is away")
+        waiting = mc.begin("ping", "--exit", ALIAS)
+        try:
+            equal(b"errors=1" in waiting.stdout.readline(), True, "the first try fails")
+            server.start()
+            equal(waiting.wait(60), 0, "exit code once it is back")
+        finally:
+            waiting.kill()
+
+
+def ping_each_node(front):
+    """The last node is dead afterwards."""
+    mc, (first, *_, last) = Client(front), front.nodes
+    mc.variables["MC_HOST_first"] = f"http://{USER}:{PASSWORD}@{first.address}"
+
+    def failures():
+        code, output, _ = mc.ended("ping", "--distributed", "-c", 1, "--json", "first")
+        return code, {host: node["errorCount"] for host, node in json.loads(output.splitlines()[-1])["serverMap"].items()}
+    equal(failures(), (0, {node.address: 0 for node in front.nodes}), "while all are there")
+    last.kill()
+    equal(failures(), (1, {node.address: int(node is last) for node in front.nodes}), "while one is dead")
