@@ -3,7 +3,7 @@
 import json
 
 from client_checks import Client, client
-from grammar_checks import ALIAS
+from grammar_checks import ALIAS, SECRET
 from harness import PASSWORD, USER, Server, check, equal
 
 
@@ -35,3 +35,15 @@ def ping_each_node(front):
     equal(failures(), (0, {node.address: 0 for node in front.nodes}), "while all are there")
     last.kill()
     equal(failures(), (1, {node.address: int(node is last) for node in front.nodes}), "while one is dead")
+
+
+@check
+def mc_flags_name_half_of_an_access_key(server):
+    mc = client(server)
+    mc("admin", "user", "add", ALIAS, "halver", SECRET)
+    mc("admin", "policy", "attach", ALIAS, "readwrite", "--user", "halver")
+    for number, words in enumerate((("user", "svcacct", "add"), ("accesskey", "create"))):
+        for flag, field, value in (("--access-key", "accessKey", f"half-a-key-{number}"), ("--secret-key", "secretKey", f"half-a-secret-{number}")):
+            made, = mc.records("admin", *words, ALIAS, "halver", flag, value)
+            equal(made[field], value, (words, flag))
+            server.client(user=made["accessKey"], secret=made["secretKey"]).list_buckets()

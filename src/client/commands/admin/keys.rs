@@ -59,7 +59,7 @@ pub(crate) enum Word {
 #[derive(Args)]
 pub(crate) struct New {
     /// Made if it is left out.
-    #[arg(long, requires = "secret_key")]
+    #[arg(long)]
     access_key: Option<String>,
     #[command(flatten)]
     about: About,
@@ -250,11 +250,6 @@ pub(crate) async fn create(
     New { access_key, about }: New,
 ) -> Result<(), Error> {
     let mut fields = about.fields("")?;
-    if about.secret_key.is_some() && access_key.is_none() {
-        return Err(Error::Usage(
-            "a secret key needs its access key: add --access-key".to_owned(),
-        ));
-    }
     for (name, value) in [("targetUser", user), ("accessKey", access_key)] {
         if let Some(value) = value {
             fields.insert(name.to_owned(), value.into());
