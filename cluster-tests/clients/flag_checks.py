@@ -4,7 +4,7 @@ import json
 
 from client_checks import Client, client
 from grammar_checks import ALIAS, SECRET
-from harness import PASSWORD, USER, Server, check, equal
+from harness import MIB, PASSWORD, USER, Server, body, check, equal
 
 
 @check
@@ -47,3 +47,15 @@ def mc_flags_name_half_of_an_access_key(server):
             made, = mc.records("admin", *words, ALIAS, "halver", flag, value)
             equal(made[field], value, (words, flag))
             server.client(user=made["accessKey"], secret=made["secretKey"]).list_buckets()
+
+
+@check
+def mc_flags_cat_and_head_read_what_is_piped_in(server):
+    mc, data = Client(server), body("piped", MIB + 1)
+    for path in ((), ("-",)):
+        equal(mc.raw("cat", *path, given=data) == data, True, f"cat {path}")
+        equal(mc.raw("head", "-n", 2, *path, given=b"1\n2\n3\n"), b"1\n2\n", f"head {path}")
+    with mc.begin("head", "-n", 1) as head:
+        head.stdin.write(b"1\n2\n")
+        head.stdin.flush()
+        equal((head.wait(60), head.stdout.read()), (0, b"1\n"), "of a pipe that stays open")

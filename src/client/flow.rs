@@ -1,7 +1,7 @@
 //! Bytes on their way from a file, an object or a pipe, piece by piece and read ahead.
 
 use std::fs::File;
-use std::io::{Read, stdin};
+use std::io::{self, BufRead, Read, StdinLock, stdin};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -73,17 +73,27 @@ impl Flow {
 
     /// What comes in by a pipe. Its length is not known, so pieces grow.
     pub(crate) fn of_input() -> Self {
-        let pieces = stream::try_unfold(0_u32, |number| async move {
+        Self::of_input_by(|input, number| {
+            let mut bytes = Vec::new();
             let len = PIECE_LEN << (number / 1000).min(10);
-            let read = spawn_blocking(move || {
-                let mut bytes = Vec::new();
-                stdin()
-                    .lock()
-                    .take(len)
-                    .read_to_end(&mut bytes)
-                    .map(|_| bytes)
-            });
-            let read = read.await.map_err(std::io::Error::other).flatten();
+            input.take(len).read_to_end(&mut bytes).map(|_| bytes)
+        })
+    }
+
+    /// The same for whoever must not wait for a whole piece: a pipe may be slow, and never end.
+    pub(crate) fn of_input_as_it_comes() -> Self {
+        Self::of_input_by(|mut input, _| {
+            let bytes = input.fill_buf()?.to_vec();
+            input.consume(bytes.len());
+            Ok(bytes)
+        })
+    }
+
+    /// `piece` reads the piece of a number, and an empty one at the end.
+    fn of_input_by(piece: fn(StdinLock<'static>, u64) -> io::Result<Vec<u8>>) -> Self {
+        let pieces = stream::try_unfold(0, move |number| async move {
+            let read = spawn_blocking(move || piece(stdin().lock(), number));
+            let read = read.await.map_err(io::Error::other).flatten();
             let bytes = read.map_err(Error::file(Path::new("-")))?;
             Ok((!bytes.is_empty()).then_some((Bytes::from(bytes), number + 1)))
         });
@@ -115,7 +125,7 @@ where
     let at_once = usize::try_from(AHEAD_LEN / piece).unwrap_or(1).max(1);
     let reading = stream::iter(pieces).map(move |range| {
         let reading = spawn(read(range));
-        async move { reading.await.map_err(std::io::Error::other)? }
+        async move { reading.await.map_err(io::Error::other)? }
     });
     reading.buffered(at_once).boxed()
 }

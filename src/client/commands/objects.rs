@@ -37,7 +37,7 @@ pub(crate) struct Cat {
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
-    #[arg(value_name = "PATH", required = true)]
+    #[arg(value_name = "PATH", default_value = "-")]
     paths: Vec<String>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Head {
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
-    #[arg(value_name = "PATH", required = true)]
+    #[arg(value_name = "PATH", default_value = "-")]
     paths: Vec<String>,
 }
 
@@ -100,7 +100,7 @@ async fn flow(
 ) -> Result<Flow, Error> {
     if path == "-" {
         return match start(u64::MAX) {
-            0 => Ok(Flow::of_input()),
+            0 => Ok(Flow::of_input_as_it_comes()),
             _ => Err(Error::Usage(
                 "the standard input is only read whole".to_owned(),
             )),
