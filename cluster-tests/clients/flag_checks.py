@@ -1,9 +1,10 @@
 """Flags of `mc`'s manual, by what they bring about."""
 
 import json
+import re
 
 from client_checks import Client, client
-from grammar_checks import ALIAS, SECRET
+from grammar_checks import ALIAS, SECRET, place
 from harness import MIB, PASSWORD, USER, Server, body, check, equal
 
 
@@ -59,3 +60,26 @@ def mc_flags_cat_and_head_read_what_is_piped_in(server):
         head.stdin.write(b"1\n2\n")
         head.stdin.flush()
         equal((head.wait(60), head.stdout.read()), (0, b"1\n"), "of a pipe that stays open")
+
+
+@check
+def mc_flags_say_how_long_parts_are_and_how_many_travel(server):
+    (mc, bucket, at), s3, data = place(server), server.client(), body("parts", 20 * MIB + 1)
+    (mc.home / "f").write_bytes(data)
+    for key, words, given, lengths in [
+        ("short", ("pipe", "--part-size", "5MiB", "--concurrent", 1), data, [5 * MIB] * 4 + [1]),
+        ("long", ("pipe", "--part-size", "17MiB", "--concurrent", 1), data, [17 * MIB, 3 * MIB + 1]),
+        ("put", ("put", "-s", "10MiB", "--parallel", 1, "f"), b"", [10 * MIB] * 2 + [1]),
+    ]:
+        code, _, told = mc.ended(*words, f"{at}/{key}", "--debug", given=given)
+        numbers = list(range(1, len(lengths) + 1))
+        # Requests are told when they end: a last part of one byte would overtake those that travel with it.
+        equal((code, [int(number) for number in re.findall(r"partNumber=(\d+)", told)]), (0, numbers), f"one part after the other: {words}")
+        equal([s3.head_object(Bucket=bucket, Key=key, PartNumber=number)["ContentLength"] for number in numbers], lengths, words)
+        equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"the bytes of {words}")
+    mc.refused("from 5MiB to 5GiB", "pipe", "--part-size", "1MiB", f"{at}/k")
+    mc.refused("invalid value", "pipe", "--concurrent", 0, f"{at}/k")
+    with open(mc.home / "holes", "wb") as file:
+        file.truncate(50_001 * MIB)
+    mc.refused("raise --part-size", "put", "-s", "5MiB", "holes", at)
+    (mc.home / "holes").unlink()

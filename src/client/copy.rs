@@ -27,7 +27,7 @@ use crate::say::size;
 use crate::session::{Session, Thing};
 use crate::sum::ALGORITHM;
 use crate::tags;
-use crate::upload::{Upload, carried};
+use crate::upload::{Parts, Upload, carried};
 
 /// How many things are copied at the same time, and how many of them may be large: these have pieces in memory.
 const AT_ONCE: usize = 16;
@@ -35,7 +35,7 @@ const LARGE_AT_ONCE: usize = 2;
 /// From this length on a server copies in parts of it, so that no request takes long.
 const COPIED_PART_LEN: u64 = 128 << 20;
 /// The most that S3 takes by one request.
-const WHOLE_LEN_MAX: u64 = 5 << 30;
+pub(crate) const WHOLE_LEN_MAX: u64 = 5 << 30;
 
 /// How copies are made.
 #[derive(Default)]
@@ -50,6 +50,7 @@ pub(crate) struct Manner {
     pub(crate) preserves: bool,
     /// Whether no object is made in parts.
     pub(crate) whole: bool,
+    pub(crate) parts: Parts,
     /// Whether only the total is told.
     pub(crate) summary: bool,
     /// The sum that was asked for.
@@ -74,6 +75,7 @@ impl Manner {
             to: to.clone(),
             headers,
             algorithm: self.algorithm.unwrap_or(ALGORITHM),
+            parts: self.parts,
             meter: None,
         })
     }
@@ -192,6 +194,9 @@ impl Copier {
             return Err(Error::Usage(format!(
                 "`{to}` is too large for --disable-multipart"
             )));
+        }
+        if let Place::Remote(to) = to {
+            self.manner.parts.must_hold(len, to)?;
         }
         if self.manner.moves && self.is_itself(&from, to)? {
             return Err(Error::Usage(format!(

@@ -24,7 +24,7 @@ use crate::sum::Check;
 /// The least that is sent or fetched at once, unless there is less.
 pub(crate) const PIECE_LEN: u64 = 16 << 20;
 /// The most parts of an upload.
-const PIECES_MAX: u64 = 10_000;
+pub(crate) const PIECES_MAX: u64 = 10_000;
 /// How much of one thing is in memory, besides one piece.
 const AHEAD_LEN: u64 = 64 << 20;
 
@@ -48,6 +48,29 @@ impl Flow {
             check.update(&bytes);
         }
         Ok(Some(bytes))
+    }
+
+    /// The same bytes in pieces of this length, but for the last one.
+    pub(crate) fn in_pieces_of(self, len: u64) -> Self {
+        let len = usize::try_from(len).unwrap_or(usize::MAX);
+        let start = (self.pieces.fuse(), Bytes::new());
+        let pieces = stream::try_unfold(start, move |(mut pieces, mut rest)| async move {
+            let mut piece = Vec::new();
+            while piece.len() < len {
+                if rest.is_empty() {
+                    let Some(next) = pieces.try_next().await? else {
+                        break;
+                    };
+                    rest = next;
+                }
+                piece.extend_from_slice(&rest.split_to(rest.len().min(len - piece.len())));
+            }
+            Ok((!piece.is_empty()).then_some((Bytes::from(piece), (pieces, rest))))
+        });
+        Self {
+            pieces: pieces.boxed(),
+            ..self
+        }
     }
 
     /// What a file holds there.

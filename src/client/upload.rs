@@ -1,6 +1,7 @@
 //! Objects are made: whole, or in parts that are sent at the same time.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use auth::PayloadHash;
@@ -14,13 +15,13 @@ use tokio::task::{JoinHandle, spawn};
 
 use crate::ask::{Ask, text};
 use crate::error::Error;
-use crate::flow::Flow;
+use crate::flow::{Flow, PIECES_MAX};
 use crate::memory::Memory;
 use crate::place::Remote;
 use crate::server::Server;
 use crate::sum::sum;
 
-/// How many parts are on their way at the same time.
+/// How many parts are on their way at the same time, unless somebody says.
 const PARTS_AT_ONCE: usize = 4;
 
 /// An object that is to be made.
@@ -31,7 +32,27 @@ pub(crate) struct Upload {
     /// What is kept with it.
     pub(crate) headers: HeaderMap,
     pub(crate) algorithm: ChecksumAlgorithm,
+    pub(crate) parts: Parts,
     pub(crate) meter: Option<ProgressBar>,
+}
+
+/// What somebody wishes of the parts of an upload.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Parts {
+    pub(crate) len: Option<u64>,
+    pub(crate) at_once: Option<NonZeroUsize>,
+}
+
+impl Parts {
+    /// Fails if so many bytes would be more parts than S3 takes.
+    pub(crate) fn must_hold(self, bytes: u64, to: &Remote) -> Result<(), Error> {
+        match self.len.is_some_and(|len| bytes.div_ceil(len) > PIECES_MAX) {
+            true => Err(Error::Usage(format!(
+                "`{to}` would have more than {PIECES_MAX} parts: raise --part-size, or leave it out"
+            ))),
+            false => Ok(()),
+        }
+    }
 }
 
 /// A part that the server has.
@@ -46,6 +67,9 @@ pub(crate) struct Part {
 impl Upload {
     /// Makes it of all that flows. An upload that is remembered stays open if it fails, and goes on next time.
     pub(crate) async fn run(self, mut flow: Flow, memory: Option<Memory>) -> Result<(), Error> {
+        if let Some(len) = self.parts.len {
+            flow = flow.in_pieces_of(len);
+        }
         let first = flow.next().await?.unwrap_or_default();
         let Some(second) = flow.next().await? else {
             return self.put(first).await;
@@ -181,13 +205,17 @@ impl Upload {
     ) -> Result<Vec<Part>, Error> {
         let mut sending: FuturesOrdered<JoinHandle<Result<Part, Error>>> = FuturesOrdered::new();
         let mut parts = Vec::new();
+        let at_once = self.parts.at_once.map_or(PARTS_AT_ONCE, NonZeroUsize::get);
+        let mut bytes = 0;
         for number in 1.. {
             let piece = match begun.pop() {
                 Some(piece) => Some(piece),
                 None => flow.next().await?,
             };
             let Some(piece) = piece else { break };
-            if sending.len() == PARTS_AT_ONCE
+            bytes += piece.len() as u64;
+            self.parts.must_hold(bytes, &self.to)?;
+            if sending.len() == at_once
                 && let Some(part) = sending.next().await
             {
                 parts.push(part.map_err(std::io::Error::other)??);

@@ -1,5 +1,6 @@
 //! `cp` and `mv`: from anywhere to anywhere.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use clap::Args;
@@ -8,14 +9,18 @@ use s3wire::{ChecksumAlgorithm, Tagged};
 
 use crate::ciphers::Sealing;
 use crate::commands::Age;
-use crate::copy::{Copies, Manner};
+use crate::commands::find::bytes;
+use crate::copy::{Copies, Manner, WHOLE_LEN_MAX};
 use crate::error::Error;
 use crate::list::{Depth, Of, Pages};
 use crate::place::{Place, last_name};
 use crate::server::now;
 use crate::session::{Session, Thing};
 use crate::tags;
-use crate::upload::attributes;
+use crate::upload::{Parts, attributes};
+
+/// The least that S3 takes as a part, but for the last one.
+const PART_LEN_MIN: u64 = 5 << 20;
 
 /// What is kept with new objects.
 #[derive(Args)]
@@ -67,6 +72,31 @@ impl Kept {
     }
 }
 
+/// How what is large is sent.
+#[derive(Args)]
+pub(crate) struct Split {
+    /// How long each part of an upload is, from 5MiB to 5GiB. There can be 10000.
+    #[arg(short = 's', long, value_name = "SIZE", value_parser = part_len)]
+    part_size: Option<u64>,
+    /// How many parts of an upload are sent at the same time, and are in memory; 4 is the rule.
+    #[arg(short = 'P', long, visible_alias = "parallel", value_name = "PARTS")]
+    concurrent: Option<NonZeroUsize>,
+}
+
+fn part_len(text: &str) -> Result<u64, String> {
+    let len = Some(bytes(text)?).filter(|len| (PART_LEN_MIN..=WHOLE_LEN_MAX).contains(len));
+    len.ok_or_else(|| "it must be from 5MiB to 5GiB".to_owned())
+}
+
+impl Split {
+    pub(crate) fn parts(&self) -> Parts {
+        Parts {
+            len: self.part_size,
+            at_once: self.concurrent,
+        }
+    }
+}
+
 /// How copies are made.
 #[derive(Args)]
 pub(crate) struct How {
@@ -103,6 +133,8 @@ pub(crate) struct Cp {
     age: Age,
     #[command(flatten)]
     pub(super) how: How,
+    #[command(flatten)]
+    split: Split,
     /// What breaks off goes on next time, whether this is said or not.
     #[arg(short = 'c', long = "continue", hide = true)]
     _continue: bool,
@@ -129,6 +161,7 @@ impl Cp {
         }
         let manner = Manner {
             moves,
+            parts: self.split.parts(),
             ..self.how.manner()?
         };
         let mut copies = Copies::new(session, manner);

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::admin::Admin;
 use crate::ask::{Ask, Reply};
 use crate::ciphers::Opening;
-use crate::commands::cp::Kept;
+use crate::commands::cp::{Kept, Split};
 use crate::commands::{anonymous, version};
 use crate::error::Error;
 use crate::flow::{Flow, Object};
@@ -121,6 +121,8 @@ async fn flow(
 pub(crate) struct Pipe {
     #[command(flatten)]
     pub(super) kept: Kept,
+    #[command(flatten)]
+    split: Split,
     /// ALIAS/BUCKET/KEY.
     pub(super) path: String,
 }
@@ -133,7 +135,8 @@ impl Pipe {
                 "`{to}` names no object: write {to}/KEY"
             )));
         }
-        let upload = self.kept.manner()?.upload(session, &to, HeaderMap::new())?;
+        let mut upload = self.kept.manner()?.upload(session, &to, HeaderMap::new())?;
+        upload.parts = self.split.parts();
         upload.run(Flow::of_input(), None).await
     }
 }
