@@ -83,3 +83,29 @@ def mc_flags_say_how_long_parts_are_and_how_many_travel(server):
         file.truncate(50_001 * MIB)
     mc.refused("raise --part-size", "put", "-s", "5MiB", "holes", at)
     (mc.home / "holes").unlink()
+
+
+def versioned(server):
+    """A client, a bucket with versions, its name for the client, and what puts a text there and returns its version."""
+    (mc, bucket, at), s3 = place(server), server.client()
+    mc("version", "enable", at)
+
+    def put(key, text):
+        return s3.put_object(Bucket=bucket, Key=key, Body=text.encode(), Metadata={"text": text})["VersionId"]
+    return mc, bucket, at, put
+
+
+@check
+def mc_flags_stat_every_version(server):
+    mc, bucket, at, put = versioned(server)
+    old, new, longer, deep = put("d/k", "old"), put("d/k", "new"), put("d/k2", "longer"), put("d/k/deep", "deep")
+    marker = server.client().delete_object(Bucket=bucket, Key="d/k")["VersionId"]
+
+    def told(*words):
+        return [(of["name"], of.get("versionID"), of.get("deleteMarker") or of.get("metadata", {}).get("X-Amz-Meta-Text")) for of in mc.records("stat", *words)]
+    of_key = [("k", marker, True), ("k", new, "new"), ("k", old, "old")]
+    equal(told("--versions", f"{at}/d/k"), of_key, "of a key that was deleted")
+    equal(told("--versions", "-r", f"{at}/d"), [*of_key, ("k/deep", deep, "deep"), ("k2", longer, "longer")], "of all in a folder")
+    equal(told("--versions", at), [("d/", None, None)], "of the top of a bucket")
+    equal(told("--version-id", old, f"{at}/d/k"), of_key[2:], "of one version")
+    mc.refused("has no such version", "stat", "--versions", f"{at}/none")

@@ -30,6 +30,7 @@ use types::Timestamp;
 
 use crate::ciphers::Ciphers;
 use crate::error::Error;
+use crate::list::Of;
 use crate::session::Session;
 
 /// Work with buckets, objects and users of any server that speaks S3.
@@ -273,6 +274,23 @@ impl Age {
         let age = Duration::from_millis(now.as_millis().saturating_sub(modified.as_millis()));
         self.older_than.is_none_or(|than| age >= than)
             && self.newer_than.is_none_or(|than| age < than)
+    }
+}
+
+/// Which versions of each key.
+#[derive(Args, Clone, Copy, Default)]
+pub(crate) struct History {
+    /// All versions, and not only the current one.
+    #[arg(long)]
+    versions: bool,
+}
+
+impl History {
+    pub(crate) fn of(self) -> Of {
+        match self.versions {
+            true => Of::Versions,
+            false => Of::Objects,
+        }
     }
 }
 

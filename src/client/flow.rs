@@ -193,6 +193,17 @@ impl Object {
         Ok(object)
     }
 
+    /// As a list has it, with its version if that is one of versions.
+    pub(crate) fn listed(server: Arc<Server>, remote: Remote, found: Found) -> Self {
+        Self {
+            server,
+            remote,
+            version: found.version.as_ref().map(|version| version.id.clone()),
+            found,
+            head: None,
+        }
+    }
+
     /// The same with everything that the server says of it.
     pub(crate) async fn whole(self) -> Result<Self, Error> {
         match self.head {

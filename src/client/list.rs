@@ -81,6 +81,13 @@ impl Found {
         }
     }
 
+    /// Whether it is the mark of a deletion, of which nothing can be asked.
+    pub(crate) fn is_marker(&self) -> bool {
+        self.version
+            .as_ref()
+            .is_some_and(|version| version.is_marker)
+    }
+
     fn folder(name: String) -> Self {
         Self {
             name,

@@ -123,18 +123,55 @@ impl Session {
         }
     }
 
+    /// The same, or, if versions are asked for and the key has some, these: the newest first.
+    pub(crate) async fn look_for(
+        &self,
+        place: &Place,
+        version: Option<&str>,
+        of: Of,
+    ) -> Result<Vec<Thing>, Error> {
+        let remote = match place {
+            Place::Remote(remote) if of != Of::Objects && !place.ends_with_slash() => remote,
+            _ => return Ok(vec![self.look(place, version).await?]),
+        };
+        let server = self.server(&remote.alias)?;
+        let mut pages = Pages::with_prefix(Arc::clone(&server), remote, of, Depth::Folder);
+        let mut versions = Vec::new();
+        while let Some(found) = pages.next().await? {
+            if found.name == last_name(&remote.key) {
+                versions.push(Thing::Object(Object::listed(
+                    Arc::clone(&server),
+                    remote.clone(),
+                    found,
+                )));
+            } else if found.kind == Kind::File {
+                // A key comes before all that begin with it.
+                break;
+            }
+        }
+        if !versions.is_empty() {
+            return Ok(versions);
+        }
+        match self.list_of(place, of, Depth::Folder)?.next().await? {
+            Some(_) => Ok(vec![Thing::Folder]),
+            None => Err(Error::Usage(format!(
+                "`{remote}` has no such version: `ls --versions` shows those that there are"
+            ))),
+        }
+    }
+
     /// What is below a folder.
     pub(crate) fn list(&self, folder: &Place, depth: Depth) -> Result<List, Error> {
+        self.list_of(folder, Of::Objects, depth)
+    }
+
+    /// The same, or its versions. Each file is its only one.
+    pub(crate) fn list_of(&self, folder: &Place, of: Of, depth: Depth) -> Result<List, Error> {
         Ok(match folder {
             Place::Local(path) => List::Local(Walk::new(path, depth)?),
             Place::Remote(remote) => {
                 remote.needs_bucket()?;
-                List::Remote(Pages::below(
-                    self.server(&remote.alias)?,
-                    remote,
-                    Of::Objects,
-                    depth,
-                ))
+                List::Remote(Pages::below(self.server(&remote.alias)?, remote, of, depth))
             }
         })
     }
@@ -144,13 +181,9 @@ impl Session {
         Ok(match folder.join(&found.name)? {
             _ if found.kind == Kind::Folder => Thing::Folder,
             Place::Local(path) => Thing::File(path, found),
-            Place::Remote(remote) => Thing::Object(Object {
-                server: self.server(&remote.alias)?,
-                remote,
-                version: None,
-                found,
-                head: None,
-            }),
+            Place::Remote(remote) => {
+                Thing::Object(Object::listed(self.server(&remote.alias)?, remote, found))
+            }
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::commands::ls::Ls;
 use crate::compare::matches;
 use crate::error::Error;
 use crate::flow::Object;
-use crate::list::{Depth, Found, Kind, List, Of, Pages};
+use crate::list::{Depth, Found, Kind, Of};
 use crate::place::{Place, last_name};
 use crate::say::{size, time};
 use crate::server::now;
@@ -76,7 +76,7 @@ impl Find {
             } else {
                 Of::Objects
             };
-            let mut list = everything(session, &top, of)?;
+            let mut list = session.list_of(&top, of, Depth::Everything)?;
             while let Some(found) = list.next().await? {
                 if !self.fits(&found) || !self.age.fits(found.modified, now) {
                     continue;
@@ -111,11 +111,7 @@ impl Find {
 
     /// Whether it has the tags and metadata that are asked for.
     async fn is_marked(&self, session: &Session, at: &Place, found: &Found) -> Result<bool, Error> {
-        let is_marker = found
-            .version
-            .as_ref()
-            .is_some_and(|version| version.is_marker);
-        let (Place::Remote(at), false) = (at, is_marker) else {
+        let (Place::Remote(at), false) = (at, found.is_marker()) else {
             return Ok(self.tags.is_empty() && self.metadata.is_empty());
         };
         let server = session.server(&at.alias)?;
@@ -186,19 +182,6 @@ fn has(like: &Regex, value: Option<&str>) -> bool {
 
 fn version(found: &Found) -> Option<&str> {
     found.version.as_ref().map(|version| version.id.as_str())
-}
-
-fn everything(session: &Session, top: &Place, of: Of) -> Result<List, Error> {
-    let Place::Remote(remote) = top else {
-        return session.list(top, Depth::Everything);
-    };
-    let pages = Pages::below(
-        session.server(&remote.alias)?,
-        remote,
-        of,
-        Depth::Everything,
-    );
-    Ok(List::Remote(pages))
 }
 
 /// The folder itself, or all buckets of a server.
@@ -294,7 +277,7 @@ impl Du {
                 } else {
                     Of::Objects
                 };
-                let mut list = everything(session, &top, of)?;
+                let mut list = session.list_of(&top, of, Depth::Everything)?;
                 while let Some(found) = list.next().await? {
                     let folders = found
                         .name

@@ -1,6 +1,7 @@
 //! `cat`, `head`, `pipe` and `stat`: one object, or a few.
 
 use std::io::{Write, stdout};
+use std::iter::once;
 
 use clap::Args;
 use http::{HeaderMap, Method};
@@ -11,10 +12,10 @@ use crate::admin::Admin;
 use crate::ask::{Ask, Reply};
 use crate::ciphers::Opening;
 use crate::commands::cp::{Kept, Split};
-use crate::commands::{anonymous, version};
+use crate::commands::{History, anonymous, version};
 use crate::error::Error;
 use crate::flow::{Flow, Object};
-use crate::list::{Depth, Found};
+use crate::list::{Depth, Found, Of};
 use crate::place::{Place, Remote, last_name};
 use crate::say::{size, time};
 use crate::server::{Server, now};
@@ -148,8 +149,10 @@ pub(crate) struct Stat {
     #[arg(short, long)]
     recursive: bool,
     /// This version.
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "recursive")]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions"])]
     version_id: Option<String>,
+    #[command(flatten)]
+    history: History,
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, or a file.
@@ -164,25 +167,33 @@ impl Stat {
             if let Place::Remote(remote) = &place
                 && remote.key.is_empty()
                 && !self.recursive
+                && self.history.of() == Of::Objects
             {
                 bucket(session, remote).await?;
                 continue;
             }
-            match session.look(&place, self.version_id.as_deref()).await? {
-                Thing::Folder if self.recursive || place.ends_with_slash() => {
-                    let depth = if self.recursive {
-                        Depth::Everything
-                    } else {
-                        Depth::Folder
-                    };
-                    let mut list = session.list(&place, depth)?;
-                    while let Some(found) = list.next().await? {
-                        let name = found.name.clone();
-                        tell(session, session.listed(&place, found)?, &name).await?;
+            let version = self.version_id.as_deref();
+            for thing in session.look_for(&place, version, self.history.of()).await? {
+                match thing {
+                    Thing::Folder if self.recursive || place.ends_with_slash() => {
+                        self.below(session, &place).await?
                     }
+                    thing => tell(session, thing, last_name(path)).await?,
                 }
-                thing => tell(session, thing, last_name(path)).await?,
             }
+        }
+        Ok(())
+    }
+
+    async fn below(&self, session: &Session, folder: &Place) -> Result<(), Error> {
+        let depth = match self.recursive {
+            true => Depth::Everything,
+            false => Depth::Folder,
+        };
+        let mut list = session.list_of(folder, self.history.of(), depth)?;
+        while let Some(found) = list.next().await? {
+            let name = found.name.clone();
+            tell(session, session.listed(folder, found)?, &name).await?;
         }
         Ok(())
     }
@@ -192,6 +203,7 @@ impl Stat {
 async fn tell(session: &Session, thing: Thing, name: &str) -> Result<(), Error> {
     let (found, head, version) = match thing {
         Thing::File(_, found) => (found, None, None),
+        Thing::Object(object) if object.found.is_marker() => (object.found, None, object.version),
         Thing::Object(object) => {
             let Object {
                 found,
@@ -229,21 +241,22 @@ async fn tell(session: &Session, thing: Thing, name: &str) -> Result<(), Error> 
         lines.push(format!("ETag      : {etag}"));
     }
     if let Some(version) = &version {
-        lines.push(format!("VersionID : {version}"));
+        let mark = if found.is_marker() {
+            " (delete-marker)"
+        } else {
+            ""
+        };
+        lines.push(format!("VersionID : {version}{mark}"));
     }
     lines.push("Type      : file".to_owned());
-    if !known.is_empty() {
-        lines.push("Metadata  :".to_owned());
-    }
-    let width = known.keys().map(String::len).max().unwrap_or(0);
-    let values = known
-        .iter()
-        .map(|(name, value)| format!("  {name:width$}: {}", value.as_str().unwrap_or_default()));
-    lines.extend(values);
-    let record = json!({
+    lines.extend(metadata_lines(&known));
+    let mut record = json!({
         "name": name, "lastModified": s3wire::iso8601(*modified), "size": bytes, "etag": etag, "type": "file", "metadata": known,
         "versionID": version.unwrap_or_default(),
     });
+    if found.is_marker() {
+        record["deleteMarker"] = true.into();
+    }
     session.say.tell(record, lines.join("\n") + "\n")
 }
 
@@ -343,6 +356,17 @@ fn metadata(headers: &HeaderMap) -> Map<String, Value> {
         );
     }
     known
+}
+
+/// The same for people.
+fn metadata_lines(known: &Map<String, Value>) -> Vec<String> {
+    let Some(width) = known.keys().map(String::len).max() else {
+        return Vec::new();
+    };
+    let values = known
+        .iter()
+        .map(|(name, value)| format!("  {name:width$}: {}", value.as_str().unwrap_or_default()));
+    once("Metadata  :".to_owned()).chain(values).collect()
 }
 
 fn capital(word: &str) -> String {
