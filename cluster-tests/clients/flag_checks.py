@@ -109,3 +109,32 @@ def mc_flags_stat_every_version(server):
     equal(told("--versions", at), [("d/", None, None)], "of the top of a bucket")
     equal(told("--version-id", old, f"{at}/d/k"), of_key[2:], "of one version")
     mc.refused("has no such version", "stat", "--versions", f"{at}/none")
+
+
+@check
+def mc_flags_tag_folders_and_versions(server):
+    (mc, bucket, at, put), s3 = versioned(server), server.client()
+    stored = [(key, put(key, "x")) for key in ("d/k", "d/k", "d/sub/k", "d/gone", "d2")]
+    s3.delete_object(Bucket=bucket, Key="d/gone")
+    mc("tag", "set", at, "of=bucket")
+
+    def values():
+        """One letter for each version, in the order in which they were stored."""
+        sets = [s3.get_object_tagging(Bucket=bucket, Key=key, VersionId=version)["TagSet"] for key, version in stored]
+        return "".join(tags[0]["Value"] if tags else "-" for tags in sets)
+    for words, want in [
+        (("set", "-r", f"{at}/d", "t=a"), "-aa--"),
+        (("set", "-r", "--exclude-folders", f"{at}/d", "t=b"), "-ba--"),
+        (("set", "--versions", f"{at}/d/k", "t=c"), "cca--"),
+        (("set", "--recursive", "--versions", at, "t=d"), "ddddd"),
+        (("remove", "-r", f"{at}/d/"), "d--dd"),
+        (("remove", "--versions", f"{at}/d/gone"), "d---d"),
+    ]:
+        mc("tag", *words)
+        equal(values(), want, words)
+    listed = [(of["versionID"], of["tagset"]) for of in mc.records("tag", "list", "--versions", f"{at}/d/k")]
+    equal(listed, [(stored[1][1], {}), (stored[0][1], {"t": "d"})], "the tags of each version")
+    equal([of["tagset"] for of in mc.records("tag", "list", "-r", at)], [{}, {}, {"t": "d"}], "the tags of each object")
+    mc.refused("add --recursive", "tag", "remove", "--versions", at)
+    mc("tag", "remove", "-r", "--versions", at)
+    equal((values(), s3.get_bucket_tagging(Bucket=bucket)["TagSet"]), ("-----", [{"Key": "of", "Value": "bucket"}]), "what is left")
