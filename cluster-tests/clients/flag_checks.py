@@ -2,10 +2,12 @@
 
 import json
 import re
+import time
+from datetime import datetime, timezone
 
 from client_checks import Client, client
 from grammar_checks import ALIAS, SECRET, place
-from harness import MIB, PASSWORD, USER, Server, body, check, equal
+from harness import MIB, PASSWORD, USER, Server, body, check, equal, read_tree
 
 
 @check
@@ -138,3 +140,38 @@ def mc_flags_tag_folders_and_versions(server):
     mc.refused("add --recursive", "tag", "remove", "--versions", at)
     mc("tag", "remove", "-r", "--versions", at)
     equal((values(), s3.get_bucket_tagging(Bucket=bucket)["TagSet"]), ("-----", [{"Key": "of", "Value": "bucket"}]), "what is left")
+
+
+@check
+def mc_flags_rewind_a_bucket(server):
+    (mc, bucket, at, put), s3 = versioned(server), server.client()
+    _, second, *_ = put("d/k", "first"), put("d/k", "second"), put("d/lost", "lost"), put("d/gone", "gone")
+    s3.delete_object(Bucket=bucket, Key="d/gone")
+    # Times of versions may be rounded to seconds.
+    time.sleep(1.1)
+    then = "--rewind=" + datetime.now(timezone.utc).strftime("%Y.%m.%dT%H:%M:%S.%fZ")
+    time.sleep(1.1)
+    put("d/k", "the third")
+    put("d/late", "late")
+    s3.delete_object(Bucket=bucket, Key="d/lost")
+    for words, field, want in [
+        (("ls", then, f"{at}/d"), "size", [6, 4]),
+        (("ls", then, "-r", at), "key", ["d/k", "d/lost"]),
+        (("ls", then, "-r", "--versions", at), "key", ["d/gone", "d/gone", "d/k", "d/k", "d/lost"]),
+        (("ls", "--rewind", "1d", "-r", at), "key", []),
+        (("ls", "--rewind", "0s", "-r", at), "key", ["d/k", "d/late"]),
+        (("du", then, at), "size", [10]),
+        (("stat", then, f"{at}/d/k"), "versionID", [second]),
+        (("tag", "set", then, f"{at}/d/k", "was=current"), "versionID", [second]),
+    ]:
+        equal([record[field] for record in mc.records(*words)], want, words)
+    equal([len(s3.get_object_tagging(Bucket=bucket, Key="d/k", **which)["TagSet"]) for which in ({"VersionId": second}, {})], [1, 0], "tags of then and now")
+    equal([mc("cat", then, f"{at}/d/k"), mc("head", then, f"{at}/d/lost")], ["second", "lost"], "what they held")
+    for key in ("gone", "late"):
+        mc.refused("has no such version", "cat", then, f"{at}/d/{key}")
+    mc("cp", "-r", then, f"{at}/d/", "back")
+    equal(read_tree(mc.home / "back"), {"k": b"second", "lost": b"lost"}, "the folder as it was")
+    mc.refused("leave out --rewind", "ls", then, "back")
+    mc.refused("use cp", "mv", then, f"{at}/d/k", "moved")
+    mc("cp", "-r", then, f"{at}/d/", f"{at}/d/")
+    equal([mc("cat", f"{at}/d/{key}") for key in ("k", "lost")], ["second", "lost"], "what was brought back in place")

@@ -29,8 +29,10 @@ use clap_complete::{Shell, generate};
 use types::Timestamp;
 
 use crate::ciphers::Ciphers;
+use crate::commands::admin::keys::date;
 use crate::error::Error;
 use crate::list::Of;
+use crate::server::now;
 use crate::session::Session;
 
 /// Work with buckets, objects and users of any server that speaks S3.
@@ -283,15 +285,46 @@ pub(crate) struct History {
     /// All versions, and not only the current one.
     #[arg(long)]
     versions: bool,
+    #[command(flatten)]
+    when: When,
 }
 
 impl History {
     pub(crate) fn of(self) -> Of {
         match self.versions {
-            true => Of::Versions,
-            false => Of::Objects,
+            true => self.when.rewind.map_or(Of::Versions, Of::VersionsUntil),
+            false => self.when.of(),
         }
     }
+}
+
+/// Now, or earlier.
+#[derive(Args, Clone, Copy, Default)]
+pub(crate) struct When {
+    /// As a bucket with versions was then: so long ago, such as 7d, or at a time of UTC, such as 2027.01.31T12:00.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, now()))]
+    rewind: Option<Timestamp>,
+}
+
+impl When {
+    pub(crate) fn of(self) -> Of {
+        self.rewind.map_or(Of::Objects, Of::ObjectsAt)
+    }
+}
+
+/// Reads how long ago, or a date. The manual of `mc` writes `1d2hh3mm4ss`, and dates with dots.
+fn moment(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+    let short = text
+        .replace("hh", "h")
+        .replace("mm", "m")
+        .replace("ss", "s");
+    if let Some(ago) = types::duration(&short) {
+        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        return Ok(Timestamp::from_millis(now.as_millis().saturating_sub(ago)));
+    }
+    let (day, clock) = text.split_at(text.find('T').unwrap_or(text.len()));
+    date(&(day.replace('.', "-") + clock))
+        .map_err(|_| "it must be like 7d, 1h30m or 2027.01.31T12:00")
 }
 
 /// Reads `1d2h3m4s`.
@@ -315,6 +348,25 @@ mod tests {
         }
         for (text, seconds) in [("1d2h3m4s", 93_784), ("168h", 604_800), ("0s", 0)] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)));
+        }
+    }
+
+    #[test]
+    fn a_moment_is_a_while_ago_or_a_date() {
+        let now = Timestamp::from_millis(100_000_000);
+        assert!(moment("yesterday", now).is_err());
+        for (text, millis) in [
+            ("1d2hh3mm4ss", 6_216_000),
+            ("30d", 0),
+            ("1970.01.02", 86_400_000),
+            ("1970.01.01T00:01", 60_000),
+            ("1970-01-01T01:00:00.5+01:00", 500),
+        ] {
+            assert_eq!(
+                moment(text, now),
+                Ok(Timestamp::from_millis(millis)),
+                "{text}"
+            );
         }
     }
 

@@ -103,8 +103,34 @@ pub(crate) enum Of {
     Objects,
     /// Each with its delete markers.
     Versions,
+    /// The version that each key had then. Folders are those that have any version.
+    ObjectsAt(Timestamp),
+    /// Those that were made by then.
+    VersionsUntil(Timestamp),
     /// Those that nobody has ended.
     Uploads,
+}
+
+impl Of {
+    /// Whether it is about an earlier time.
+    pub(crate) fn is_past(self) -> bool {
+        matches!(self, Self::ObjectsAt(_) | Self::VersionsUntil(_))
+    }
+
+    /// Whether an entry belongs to the list. Versions come by key, the newest first;
+    /// `settled` keeps the last key of which it is known what it was.
+    fn takes(self, found: &Found, settled: &mut Option<String>) -> bool {
+        match self {
+            _ if found.kind == Kind::Folder => true,
+            Self::Objects | Self::Versions | Self::Uploads => true,
+            Self::VersionsUntil(then) => found.modified <= then,
+            Self::ObjectsAt(then) if found.modified > then => false,
+            Self::ObjectsAt(_) => {
+                let before = settled.replace(found.name.clone());
+                before.as_ref() != Some(&found.name) && !found.is_marker()
+            }
+        }
+    }
 }
 
 /// How far down a list goes.
@@ -143,6 +169,8 @@ pub(crate) struct Pages {
     /// The parameters of the next page; `None` after the last one.
     next: Option<Vec<(&'static str, String)>>,
     page: VecDeque<Found>,
+    /// For [`Of::takes`]: the versions of a key may be on several pages.
+    settled: Option<String>,
 }
 
 impl Pages {
@@ -177,6 +205,7 @@ impl Pages {
             depth,
             next: Some(Vec::new()),
             page: VecDeque::new(),
+            settled: None,
         }
     }
 
@@ -194,7 +223,9 @@ impl Pages {
     async fn turn(&mut self, from: Vec<(&'static str, String)>) -> Result<(), Error> {
         let (root, first) = match self.of {
             Of::Objects => ("ListBucketResult", ("list-type", "2")),
-            Of::Versions => ("ListVersionsResult", ("versions", "")),
+            Of::Versions | Of::ObjectsAt(_) | Of::VersionsUntil(_) => {
+                ("ListVersionsResult", ("versions", ""))
+            }
             Of::Uploads => ("ListMultipartUploadsResult", ("uploads", "")),
         };
         let mut ask = Ask::new(Method::GET, &self.bucket, "").query(first.0, first.1);
@@ -229,13 +260,14 @@ impl Pages {
             // Folders stand behind the objects of their page.
             page.sort_by(|a, b| a.name.cmp(&b.name));
         }
+        page.retain(|found| self.of.takes(found, &mut self.settled));
         self.page = page.into();
         if text(&document, "IsTruncated") == "true" {
             let marker = plain(text(&document, "NextKeyMarker"))?;
             let also = |name| text(&document, name).to_owned();
             self.next = Some(match self.of {
                 Of::Objects => vec![("continuation-token", also("NextContinuationToken"))],
-                Of::Versions => vec![
+                Of::Versions | Of::ObjectsAt(_) | Of::VersionsUntil(_) => vec![
                     ("key-marker", marker),
                     ("version-id-marker", also("NextVersionIdMarker")),
                 ],

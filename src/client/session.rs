@@ -132,6 +132,7 @@ impl Session {
     ) -> Result<Vec<Thing>, Error> {
         let remote = match place {
             Place::Remote(remote) if of != Of::Objects && !place.ends_with_slash() => remote,
+            Place::Local(_) if of.is_past() => return Err(no_past(place)),
             _ => return Ok(vec![self.look(place, version).await?]),
         };
         let server = self.server(&remote.alias)?;
@@ -160,6 +161,20 @@ impl Session {
         }
     }
 
+    /// The first of these, for whoever asks for one version of each key.
+    pub(crate) async fn look_for_one(
+        &self,
+        place: &Place,
+        version: Option<&str>,
+        of: Of,
+    ) -> Result<Thing, Error> {
+        let things = self.look_for(place, version, of).await?;
+        Ok(things
+            .into_iter()
+            .next()
+            .expect("to find nothing is an error"))
+    }
+
     /// What is below a folder.
     pub(crate) fn list(&self, folder: &Place, depth: Depth) -> Result<List, Error> {
         self.list_of(folder, Of::Objects, depth)
@@ -168,6 +183,7 @@ impl Session {
     /// The same, or its versions. Each file is its only one.
     pub(crate) fn list_of(&self, folder: &Place, of: Of, depth: Depth) -> Result<List, Error> {
         Ok(match folder {
+            Place::Local(_) if of.is_past() => return Err(no_past(folder)),
             Place::Local(path) => List::Local(Walk::new(path, depth)?),
             Place::Remote(remote) => {
                 remote.needs_bucket()?;
@@ -186,4 +202,10 @@ impl Session {
             }
         })
     }
+}
+
+fn no_past(file: &Place) -> Error {
+    Error::Usage(format!(
+        "`{file}` is on no server, and has no versions: leave out --rewind"
+    ))
 }

@@ -8,8 +8,8 @@ use http::HeaderValue;
 use s3wire::{ChecksumAlgorithm, Tagged};
 
 use crate::ciphers::Sealing;
-use crate::commands::Age;
 use crate::commands::find::bytes;
+use crate::commands::{Age, When};
 use crate::copy::{Copies, Manner, WHOLE_LEN_MAX};
 use crate::error::Error;
 use crate::list::{Depth, Of, Pages};
@@ -127,8 +127,10 @@ pub(crate) struct Cp {
     #[arg(short, long)]
     recursive: bool,
     /// This version of the source.
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "recursive")]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "rewind"])]
     version_id: Option<String>,
+    #[command(flatten)]
+    when: When,
     #[command(flatten)]
     age: Age,
     #[command(flatten)]
@@ -148,6 +150,12 @@ pub(crate) struct Cp {
 
 impl Cp {
     pub(crate) async fn run(mut self, session: &Arc<Session>, moves: bool) -> Result<(), Error> {
+        if moves && self.when.of().is_past() {
+            return Err(Error::Usage(
+                "a move would remove what is there now, of which --rewind makes no copy: use cp"
+                    .to_owned(),
+            ));
+        }
         let target = self.paths.pop().unwrap_or_default();
         let target = session.place(&target);
         if let Place::Remote(remote) = &target {
@@ -183,7 +191,8 @@ impl Cp {
         folder: bool,
     ) -> Result<(), Error> {
         let source = session.place(path);
-        let thing = session.look(&source, self.version_id.as_deref()).await?;
+        let (version, of) = (self.version_id.as_deref(), self.when.of());
+        let thing = session.look_for_one(&source, version, of).await?;
         if !matches!(thing, Thing::Folder) {
             let to = if folder {
                 target.join(last_name(path))?
@@ -203,7 +212,7 @@ impl Cp {
             true => target.clone(),
             false => target.join(last_name(path))?,
         };
-        let mut list = session.list(&source, Depth::Everything)?;
+        let mut list = session.list_of(&source, of, Depth::Everything)?;
         let now = now();
         while let Some(found) = list.next().await? {
             if !self.age.fits(found.modified, now) {

@@ -7,8 +7,8 @@ use clap::Args;
 use regex_lite::Regex;
 use serde_json::json;
 
-use crate::commands::Age;
 use crate::commands::ls::Ls;
+use crate::commands::{Age, History};
 use crate::compare::matches;
 use crate::error::Error;
 use crate::flow::Object;
@@ -251,9 +251,8 @@ pub(crate) struct Du {
     /// Also of each folder.
     #[arg(short, long)]
     recursive: bool,
-    /// Of all versions.
-    #[arg(long)]
-    versions: bool,
+    #[command(flatten)]
+    history: History,
     /// ALIAS, ALIAS/BUCKET/FOLDER, or directories.
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<String>,
@@ -272,12 +271,7 @@ impl Du {
                 // By folder: how many bytes, and how many objects.
                 let mut sums: BTreeMap<String, (u64, u64)> =
                     BTreeMap::from([(String::new(), (0, 0))]);
-                let of = if self.versions {
-                    Of::Versions
-                } else {
-                    Of::Objects
-                };
-                let mut list = session.list_of(&top, of, Depth::Everything)?;
+                let mut list = session.list_of(&top, self.history.of(), Depth::Everything)?;
                 while let Some(found) = list.next().await? {
                     let folders = found
                         .name
@@ -310,8 +304,12 @@ impl Du {
         for (folder, (sum, count)) in sums.iter().rev() {
             let name = format!("{}/{folder}", top.trim_end_matches('/'));
             let name = name.trim_end_matches('/');
-            let record = json!({ "prefix": name, "size": sum, "objects": count, "isVersions": self.versions });
-            let what = if self.versions { "versions" } else { "objects" };
+            let record = json!({ "prefix": name, "size": sum, "objects": count, "isVersions": self.history.versions });
+            let what = if self.history.versions {
+                "versions"
+            } else {
+                "objects"
+            };
             session
                 .say
                 .tell(record, format!("{}\t{count} {what}\t{name}", size(*sum)))?;

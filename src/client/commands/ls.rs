@@ -7,6 +7,7 @@ use serde_json::json;
 use types::Timestamp;
 
 use crate::buckets;
+use crate::commands::History;
 use crate::error::Error;
 use crate::list::{Depth, Found, Kind, Of, Pages};
 use crate::place::{Place, Remote, last_name};
@@ -19,11 +20,10 @@ pub(crate) struct Ls {
     /// Also what is in folders.
     #[arg(short, long)]
     recursive: bool,
-    /// All versions, and the marks of deletions.
-    #[arg(long)]
-    versions: bool,
+    #[command(flatten)]
+    history: History,
     /// Uploads that nobody has ended.
-    #[arg(short = 'I', long, conflicts_with = "versions")]
+    #[arg(short = 'I', long, conflicts_with_all = ["versions", "rewind"])]
     incomplete: bool,
     /// Say last how much it is.
     #[arg(long)]
@@ -58,7 +58,7 @@ impl Ls {
                 Place::Remote(remote) if remote.bucket.is_empty() => {
                     self.buckets(session, remote, &mut total).await?
                 }
-                Place::Remote(remote) if self.versions || self.incomplete => {
+                Place::Remote(remote) if self.history.versions || self.incomplete => {
                     self.all_of(session, remote, &mut total).await?;
                 }
                 _ => self.things(session, &place, "", &mut total).await?,
@@ -115,7 +115,8 @@ impl Ls {
         before: &str,
         total: &mut Total,
     ) -> Result<(), Error> {
-        let file = match session.look(place, None).await? {
+        let of = self.history.when.of();
+        let file = match session.look_for_one(place, None, of).await? {
             Thing::File(_, found) => Some(found),
             Thing::Object(object) => Some(object.found),
             Thing::Folder => None,
@@ -124,7 +125,7 @@ impl Ls {
             found.name = last_name(&found.name).to_owned();
             return tell_at(session, &found, before, place, total);
         }
-        let mut list = session.list(place, self.depth())?;
+        let mut list = session.list_of(place, of, self.depth())?;
         while let Some(found) = list.next().await? {
             tell_at(session, &found, before, &place.join(&found.name)?, total)?;
         }
@@ -134,10 +135,9 @@ impl Ls {
     /// Versions or open uploads, of one key or of all below it.
     async fn all_of(&self, session: &Session, at: &Remote, total: &mut Total) -> Result<(), Error> {
         let server = session.server(&at.alias)?;
-        let of = if self.versions {
-            Of::Versions
-        } else {
-            Of::Uploads
+        let of = match self.incomplete {
+            true => Of::Uploads,
+            false => self.history.of(),
         };
         let mut pages = match at.key.is_empty() || at.key.ends_with('/') {
             true => Pages::below(Arc::clone(&server), at, of, self.depth()),
@@ -185,7 +185,12 @@ fn tell_at(
             .url_of(&remote.bucket, &remote.key),
         Place::Local(path) => path.display().to_string(),
     };
-    tell(session, found, before, &url, 1)
+    // Which of its versions it is would take a list of all of them to say.
+    let found = Found {
+        version: None,
+        ..found.clone()
+    };
+    tell(session, &found, before, &url, 1)
 }
 
 /// Tells one entry, with the number of its version.

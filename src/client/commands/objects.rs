@@ -12,7 +12,7 @@ use crate::admin::Admin;
 use crate::ask::{Ask, Reply};
 use crate::ciphers::Opening;
 use crate::commands::cp::{Kept, Split};
-use crate::commands::{History, anonymous, version};
+use crate::commands::{History, When, anonymous, version};
 use crate::error::Error;
 use crate::flow::{Flow, Object};
 use crate::list::{Depth, Found, Of};
@@ -33,8 +33,10 @@ pub(crate) struct Cat {
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
     /// This version.
-    #[arg(long, alias = "vid", value_name = "ID")]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
+    #[command(flatten)]
+    when: When,
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
@@ -49,7 +51,8 @@ impl Cat {
                 self.tail
                     .map_or(self.offset, |tail| len.saturating_sub(tail))
             };
-            let mut flow = flow(session, path, self.version_id.as_deref(), start).await?;
+            let mut flow =
+                flow(session, path, self.version_id.as_deref(), self.when, start).await?;
             while let Some(bytes) = flow.next().await? {
                 stdout().write_all(&bytes)?;
             }
@@ -65,8 +68,10 @@ pub(crate) struct Head {
     #[arg(short = 'n', long, default_value_t = 10)]
     lines: usize,
     /// This version.
-    #[arg(long, alias = "vid", value_name = "ID")]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
+    #[command(flatten)]
+    when: When,
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
@@ -77,7 +82,8 @@ pub(crate) struct Head {
 impl Head {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         for path in &self.paths {
-            let mut flow = flow(session, path, self.version_id.as_deref(), |_| 0).await?;
+            let mut flow =
+                flow(session, path, self.version_id.as_deref(), self.when, |_| 0).await?;
             let mut left = self.lines;
             while left > 0
                 && let Some(bytes) = flow.next().await?
@@ -97,6 +103,7 @@ async fn flow(
     session: &Session,
     path: &str,
     version: Option<&str>,
+    when: When,
     start: impl Fn(u64) -> u64,
 ) -> Result<Flow, Error> {
     if path == "-" {
@@ -107,7 +114,10 @@ async fn flow(
             )),
         };
     }
-    match session.look(&session.place(path), version).await? {
+    match session
+        .look_for_one(&session.place(path), version, when.of())
+        .await?
+    {
         Thing::File(path, found) => Flow::of_file(&path, start(found.size)..found.size),
         Thing::Object(object) => {
             let start = start(object.found.size);
@@ -149,7 +159,7 @@ pub(crate) struct Stat {
     #[arg(short, long)]
     recursive: bool,
     /// This version.
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions"])]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
     version_id: Option<String>,
     #[command(flatten)]
     history: History,

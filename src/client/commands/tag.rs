@@ -40,7 +40,7 @@ pub(crate) struct Tagged {
     #[arg(long, requires = "recursive")]
     exclude_folders: bool,
     /// Of this version.
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions"])]
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
     version_id: Option<String>,
     #[command(flatten)]
     history: History,

@@ -135,7 +135,7 @@ pub(crate) struct About {
 }
 
 /// Reads a date with or without a time, which is that of UTC.
-fn date(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn date(text: &str) -> Result<Timestamp, String> {
     let whole = match text.len() {
         10 => format!("{text}T00:00:00Z"),
         16 => format!("{text}:00Z"),
