@@ -173,5 +173,6 @@ def mc_flags_rewind_a_bucket(server):
     equal(read_tree(mc.home / "back"), {"k": b"second", "lost": b"lost"}, "the folder as it was")
     mc.refused("leave out --rewind", "ls", then, "back")
     mc.refused("use cp", "mv", then, f"{at}/d/k", "moved")
+    mc.refused("use cp", "mv", "--version-id", "null", f"{at}/d/k", "moved")
     mc("cp", "-r", then, f"{at}/d/", f"{at}/d/")
     equal([mc("cat", f"{at}/d/{key}") for key in ("k", "lost")], ["second", "lost"], "what was brought back in place")

@@ -150,9 +150,9 @@ pub(crate) struct Cp {
 
 impl Cp {
     pub(crate) async fn run(mut self, session: &Arc<Session>, moves: bool) -> Result<(), Error> {
-        if moves && self.when.of().is_past() {
+        if moves && (self.when.of().is_past() || self.version_id.is_some()) {
             return Err(Error::Usage(
-                "a move would remove what is there now, of which --rewind makes no copy: use cp"
+                "a move would remove what is there now, of which --rewind and --version-id make no copy: use cp"
                     .to_owned(),
             ));
         }
