@@ -49,10 +49,9 @@ impl<S: Service> Service for Administration<S> {
             let answer = self.door.call(request, known(caller)).await;
             answer.map(Either::Left)
         } else if TokenService::takes(&request) {
-            self.tokens
-                .call(request, known(caller))
-                .await
-                .map(Either::Left)
+            // Boxed, or every request of S3 would carry the room for a talk with a provider, and copy it twice.
+            let answer = Box::pin(self.tokens.call(request, known(caller))).await;
+            answer.map(Either::Left)
         } else {
             self.inner.call(request, caller).await.map(Either::Right)
         }

@@ -168,7 +168,7 @@ const HAS_SALT: u8 = 2;
 impl Properties {
     /// The bytes of a row's tail.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(128);
+        let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
         out.push(FORMAT);
         for (tag, pairs) in [
             (HEADERS, &self.headers),
