@@ -88,6 +88,13 @@ def resting_memory(group):
     return group.memory() * KIB
 
 
+def share(what, rounds):
+    """The row of rates that were measured in pairs. The machine changes its pace: each is held against its neighbour in time."""
+    whole, part = map(statistics.median, zip(*rounds))
+    low, ratio, high = statistics.quantiles([second / first for first, second in rounds], method="inclusive")
+    return what, f"{part:,.1f} / {whole:,.1f} per s; {ratio:.0%}, quartiles {low:.0%} to {high:.0%}", "≥ 90%", ratio >= 0.9
+
+
 def reads(options):
     """A server with root alone beside one on which each request is of the next user."""
     def rate(group, who):
@@ -108,8 +115,7 @@ def reads(options):
         os.sync()
         # In the first round policies are compiled.
         rounds = [(rate(alone, options.bench.USER), rate(crowded, "user#")) for _ in range(options.rounds + 1)][1:]
-    root, users = map(statistics.median, zip(*rounds))
-    return [("GET 4 KiB, users / root alone", f"{users:,.0f} / {root:,.0f} per s = {users / root:.0%}", "≥ 90%", users >= 0.9 * root),
+    return [share("GET 4 KiB, users / root alone", rounds),
             ("memory per user", f"{memory:.2f} KiB", "≤ 2 KiB", memory <= 2)]
 
 
@@ -122,17 +128,16 @@ def changes(options):
         # A document that was cut short costs its key, and then changes nothing.
         rounds = [[administrate(group, [("add-user", f"{name}-{turn}", body) for name in names], status) for body, status in [(sealed[:-1], 400), (sealed, 200)]]
                   for turn in range(options.rounds)]
-    derived, added = map(statistics.median, zip(*rounds))
     return [("changes of the ledger, 4 nodes", f"{made:,.0f} per s", "≥ 200", made >= 200),
-            ("users added / keys derived, 4 nodes", f"{added:.1f} / {derived:.1f} per s = {added / derived:.0%}", "≥ 90%", added >= 0.9 * derived)]
+            share("users added / keys derived, 4 nodes", rounds)]
 
 
 def main(bench, words):
     parser = argparse.ArgumentParser(prog="bench identity", description=__doc__)
     parser.add_argument("--users", type=int, default=10_000, help=f"at least {READERS}")
     parser.add_argument("--policies", type=int, default=1000, help=f"of {STATEMENTS} statements each")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=5, help="of each measurement of reads")
+    parser.add_argument("--rounds", type=int, default=21, help="two at least")
+    parser.add_argument("--seconds", type=float, default=2, help="of each measurement of reads")
     parser.add_argument("--only", choices=["reads", "changes"])
     parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-identity", help="where the data goes")
