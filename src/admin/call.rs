@@ -179,7 +179,7 @@ impl Call {
 /// may have a session instead, unless its policy makes it less than they are.
 pub(crate) fn me<'a>(identity: &'a Identity, state: &State) -> &'a str {
     let user = identity.user().filter(|name| {
-        let user = state.identities.users.get(*name);
+        let user = state.identities.users.get(name);
         let is_whole = identity
             .session()
             .is_some_and(|session| session.policy.is_none());

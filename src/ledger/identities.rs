@@ -3,10 +3,11 @@
 //! A policy that somebody has cannot go: without it, what it denies would be allowed. Who is in which group is
 //! written with the user, and nowhere else.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::by_name::ByName;
 use crate::credential::Credential;
 use crate::policy_text::{PolicyText, written};
 use crate::refusal::Refusal;
@@ -32,14 +33,14 @@ const SPARE_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Identities {
     /// Users by their access keys.
-    pub users: BTreeMap<String, Shared<User>>,
+    pub users: ByName<User>,
     /// Groups by their names.
-    pub groups: BTreeMap<String, Shared<Group>>,
+    pub groups: ByName<Group>,
     /// Policies by their names, without those that are built in.
-    pub policies: BTreeMap<String, Shared<NamedPolicy>>,
+    pub policies: ByName<NamedPolicy>,
     /// Keys that were made for programs.
     #[serde(default)]
-    pub keys: BTreeMap<String, Shared<ProgramKey>>,
+    pub keys: ByName<ProgramKey>,
     /// The entry that ended the sessions of root which began before, packed.
     #[serde(default)]
     pub sessions_since: u64,
@@ -319,7 +320,8 @@ impl Identities {
             IdentityChange::RemoveUser { name } => {
                 let gone = self.users.remove(name);
                 self.kinds.forget(&Whose::User(name.clone()));
-                self.keys.retain(|_, key| key.owner.as_ref() != Some(name));
+                self.keys
+                    .remove_where(|key| key.owner.as_ref() == Some(name));
                 gone.map(drop).ok_or(Refusal::NoSuchUser)
             }
             IdentityChange::EndSessions { owner } => self.end_sessions(owner.as_deref(), entry),

@@ -64,9 +64,7 @@ impl Identities {
             sessions_since: entry,
             login: Some(String::new()),
         };
-        self.users
-            .entry(name.to_owned())
-            .or_insert_with(|| new().into());
+        self.users.ensure(name, new);
     }
 
     /// Makes a group, if there is none of that name.
@@ -76,9 +74,7 @@ impl Identities {
             policies: BTreeSet::new(),
             changed_ms: now_ms,
         };
-        self.groups
-            .entry(name.to_owned())
-            .or_insert_with(|| new().into());
+        self.groups.ensure(name, new);
     }
 
     /// Forgets a group of a directory that has no policies: nobody needs to know who is in it.
@@ -101,7 +97,7 @@ impl Identities {
     fn with_policies(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let groups = groups
             .iter()
-            .filter(|group| self.groups.contains_key(*group));
+            .filter(|group| self.groups.contains_key(group));
         groups.cloned().collect()
     }
 }

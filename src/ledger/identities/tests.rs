@@ -143,7 +143,7 @@ fn a_user_has_the_policies_of_their_groups_while_those_are_on() {
     let gone = IdentityChange::RemoveGroup { name: group() };
     assert_eq!(apply(gone), Err(Refusal::GroupNotEmpty));
     let policies = |identities: &Identities| {
-        let policies = identities.policies_of(&identities.users["eve"]);
+        let policies = identities.policies_of(identities.users.get("eve").unwrap());
         policies.into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(policies(&identities), ["readonly", "writeonly"]);
@@ -166,11 +166,14 @@ fn whom_a_directory_knows_has_policies_by_its_groups() {
     assert!(!identities.is_known(ann, "a", &both));
     identities.apply(&know(ann, both.clone()), 2, 1).unwrap();
     assert!(identities.is_known(ann, "a", &both));
-    let user = &identities.users[ann];
+    let user = identities.users.get(ann).unwrap();
     assert_eq!(identities.policies_of(user), ["readonly"].into());
     assert_eq!(user.groups.len(), 1, "what no policy is for is not kept");
     identities.apply(&held(Assignment::Detach), 3, 1).unwrap();
-    assert!(identities.groups.is_empty() && identities.users[ann].groups.is_empty());
+    assert!(
+        identities.groups.iter().count() == 0
+            && identities.users.get(ann).unwrap().groups.is_empty()
+    );
     let unknown = assign(self::user("uid=bob,o=a"), Assignment::Detach, &["readonly"]);
     assert_eq!(identities.apply(&unknown, 4, 1), Err(Refusal::NoSuchUser));
 }
@@ -212,7 +215,7 @@ fn a_user_with_another_secret_keeps_policies() {
     apply(set_user("eve")).unwrap();
     let unknown = assign(user("eve"), Assignment::Replace, &["readonly", "none"]);
     assert_eq!(apply(unknown), Err(Refusal::NoSuchPolicy));
-    assert_eq!(identities.users["eve"].policies.len(), 1);
+    assert_eq!(identities.users.get("eve").unwrap().policies.len(), 1);
 }
 
 #[test]
