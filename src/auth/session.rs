@@ -20,6 +20,8 @@ use crate::permit::Owner;
 /// The longest token that is looked at.
 const TOKEN_LEN_MAX: usize = 32 * 1024;
 const DAY_SECS: u64 = 86_400;
+/// After so many days a key is retired: the longest session is of a year.
+const KEY_DAYS: u64 = 366;
 /// How much of a code is a secret: as text, 40 characters.
 const SECRET_LEN: usize = 30;
 
@@ -80,14 +82,15 @@ impl Mint {
 
     /// The session of a token, and the secret that its requests must be signed with.
     pub fn open(&self, token: &str, now: Timestamp) -> Result<(Session, SecretKey), Error> {
-        let opened = self.read(token).ok_or(Error::InvalidToken)?;
-        match opened.0.ends_ms > now.as_millis() {
-            true => Ok(opened),
+        let (day, session, secret) = self.read(token).ok_or(Error::InvalidToken)?;
+        let age = (now.as_secs() / DAY_SECS).saturating_sub(day);
+        match session.ends_ms > now.as_millis() && age <= KEY_DAYS {
+            true => Ok((session, secret)),
             false => Err(Error::ExpiredToken),
         }
     }
 
-    fn read(&self, token: &str) -> Option<(Session, SecretKey)> {
+    fn read(&self, token: &str) -> Option<(u64, Session, SecretKey)> {
         if token.len() > TOKEN_LEN_MAX {
             return None;
         }
@@ -99,7 +102,7 @@ impl Mint {
         code.verify_slice(&signature).ok()?;
         let claims = URL_SAFE_NO_PAD.decode(claims).ok()?;
         let session = serde_json::from_slice(&claims).ok()?;
-        Some((session, self.secret(day, signed)))
+        Some((day, session, self.secret(day, signed)))
     }
 
     fn secret(&self, day: u64, signed: &str) -> SecretKey {
@@ -193,6 +196,18 @@ mod tests {
         let renamed = mint(1).open(&renamed, at(NOW)).map(drop);
         assert_eq!(renamed, Err(Error::InvalidToken));
         assert!(!format!("{:?}", mint(1)).contains('1'));
+    }
+
+    #[test]
+    fn a_key_is_retired_whatever_it_signed() {
+        let endless = Session {
+            ends_ms: u64::MAX,
+            ..session()
+        };
+        let (token, _) = mint(1).issue(&endless, at(NOW));
+        let after = |days: u64| mint(1).open(&token, at(NOW + days * 86_400_000));
+        assert!(after(366).is_ok());
+        assert_eq!(after(367), Err(Error::ExpiredToken));
     }
 
     proptest! {
