@@ -18,12 +18,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine, Snapshot};
 use openraft::{
-    AnyError, BasicNode, Entry, LogId, Membership, OptionalSend, RaftLogReader,
+    AnyError, BasicNode, Entry, LogId, LogIdOptionExt, Membership, OptionalSend, RaftLogReader,
     RaftSnapshotBuilder, SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use types::DriveId;
 
 use crate::answered::{Answered, Applied};
@@ -82,10 +82,14 @@ struct Log {
     purged: Option<LogId<u64>>,
 }
 
+/// The index behind what the snapshot on the drives holds; `None` if one that came could not be kept.
+type Covered = watch::Sender<Option<u64>>;
+
 /// Raft's log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     mirror: Arc<Mutex<Mirror>>,
+    covered: Covered,
     log: Arc<RwLock<Log>>,
 }
 
@@ -139,9 +143,10 @@ fn read_log(records: &Records) -> Result<Log, Error> {
 }
 
 impl LogStore {
-    fn new(mirror: Arc<Mutex<Mirror>>, records: &Records) -> Result<Self, Error> {
+    fn new(machine: &Machine, records: &Records) -> Result<Self, Error> {
         Ok(Self {
-            mirror,
+            mirror: Arc::clone(&machine.mirror),
+            covered: machine.covered.clone(),
             log: Arc::new(RwLock::new(read_log(records)?)),
         })
     }
@@ -283,6 +288,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, through: LogId<u64>) -> Result<(), Failure> {
+        // Raft asks for this while a snapshot from the leader is still on its way to the drives. A crash would leave neither.
+        let mut covered = self.covered.subscribe();
+        let covered = covered.wait_for(|end| end.is_none_or(|end| end > through.index));
+        if !covered.await.is_ok_and(|end| end.is_some()) {
+            return Err(write_failed(Error::Lacks("its snapshot")));
+        }
         self.remove(..=through.index, change(PURGED, &through)?)
             .await?;
         let mut log = self.log.write();
@@ -299,6 +310,7 @@ pub(crate) struct Machine {
     image: Arc<RwLock<Image>>,
     pub(crate) view: Arc<View>,
     stored: Arc<RwLock<Option<Stored>>>,
+    covered: Covered,
     lacks_drives: Arc<AtomicBool>,
 }
 
@@ -317,6 +329,7 @@ impl Machine {
         Ok(Self {
             lacks_drives: Arc::clone(&mirror.lacks_drives),
             mirror: Arc::new(Mutex::new(mirror)),
+            covered: Covered::new(Some(image.last.next_index())),
             view: Arc::new(View::new(&image)),
             image: Arc::new(RwLock::new(image)),
             stored: Arc::new(RwLock::new(stored)),
@@ -403,10 +416,23 @@ impl Machine {
         let written = mirror::write(&self.mirror, &changes, due).await;
         let written = written.map_err(write_failed)?;
         if written.is_some() {
+            let end = stored.meta.last_log_id.next_index();
             *self.stored.write() = Some(stored);
+            self.covered.send_replace(Some(end));
         }
         drop(written);
         Ok(snapshot)
+    }
+
+    async fn install(&self, stored: Stored) -> Result<(), Failure> {
+        let mut image: Image = serde_json::from_slice(&stored.image).map_err(write_failed)?;
+        image.last = stored.meta.last_log_id;
+        image.membership = stored.meta.last_membership.clone();
+        self.keep(stored).await?;
+        let mut current = self.image.write();
+        *current = image;
+        self.view.follow(&current);
+        Ok(())
     }
 }
 
@@ -459,19 +485,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta<u64, BasicNode>,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), Failure> {
-        let bytes = snapshot.into_inner();
-        let mut image: Image = serde_json::from_slice(&bytes).map_err(write_failed)?;
-        image.last = meta.last_log_id;
-        image.membership = meta.last_membership.clone();
-        self.keep(Stored {
-            meta: meta.clone(),
-            image: bytes,
-        })
-        .await?;
-        let mut current = self.image.write();
-        *current = image;
-        self.view.follow(&current);
-        Ok(())
+        let (meta, image) = (meta.clone(), snapshot.into_inner());
+        let installed = self.install(Stored { meta, image }).await;
+        if installed.is_err() {
+            self.covered.send_replace(None);
+        }
+        installed
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, Failure> {
@@ -493,7 +512,7 @@ pub(crate) fn is_newcomer(records: &Records) -> bool {
 /// Opens log and state machine on the same records.
 pub(crate) fn open(mirror: Mirror, records: &Records) -> Result<(LogStore, Machine), Error> {
     let machine = Machine::new(mirror, records)?;
-    let log = LogStore::new(Arc::clone(&machine.mirror), records)?;
+    let log = LogStore::new(&machine, records)?;
     Ok((log, machine))
 }
 

@@ -119,6 +119,8 @@ impl RaftLogStorage<TypeConfig> for Cut<LogStore> {
     }
 
     async fn purge(&mut self, through: LogId<u64>) -> Result<(), Failure> {
+        // The suite purges without snapshots.
+        self.0.covered.send_replace(Some(through.index + 1));
         self.0.purge(through).await.and(self.cut().await)
     }
 }
@@ -214,6 +216,29 @@ async fn a_drive_that_missed_a_removal_brings_nothing_back() {
     drives.away(&[]);
     assert_eq!(drives.open().await.0.last(), Some(log_id(2, 1, 1)));
     assert!(!is_newcomer(&drives.start().await.1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_entry_goes_before_the_snapshot_that_holds_it_is_durable() {
+    let whole = encode(&Image::default()).unwrap();
+    for (image, purged) in [(whole, Some(log_id(1, 1, 9))), (b"torn".to_vec(), None)] {
+        let drives = Drives::new();
+        let (mut log, mut machine) = drives.open().await;
+        log.blocking_append([blank_ent(1, 1, 0)]).await.unwrap();
+        let meta = SnapshotMeta {
+            last_log_id: Some(log_id(1, 1, 9)),
+            ..SnapshotMeta::default()
+        };
+        let install = async {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            assert_eq!(drives.open().await.0.log.read().purged, None);
+            let image = Box::new(Cursor::new(image));
+            machine.install_snapshot(&meta, image).await
+        };
+        let (gone, installed) = tokio::join!(log.purge(log_id(1, 1, 9)), install);
+        assert_eq!([gone.is_ok(), installed.is_ok()], [purged.is_some(); 2]);
+        assert_eq!(drives.open().await.0.log.read().purged, purged);
+    }
 }
 
 #[tokio::test]

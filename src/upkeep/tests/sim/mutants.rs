@@ -63,7 +63,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::SendTwice, 219),
     (Mutant::AckEarly, 3),
     (Mutant::NoSync, 3),
-    (Mutant::VoteNotSynced, 2),
+    (Mutant::VoteNotSynced, 4),
     (Mutant::DrainUnheard, 1085),
 ];
 
