@@ -20,7 +20,7 @@ use crate::place::Spot;
 use crate::properties::Properties;
 use crate::reshape::{is_due, reshaped};
 use crate::rewrite::write_again;
-use crate::set::{ErasureSet, HEDGE_AFTER};
+use crate::set::{Asked, ErasureSet, HEDGE_AFTER};
 
 /// What changes about a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,24 +72,36 @@ impl ErasureSet {
                 modified: head.modified,
             });
         }
+        // A re-wrap waits for the drives instead: it would code all objects anew, with more parity for good.
+        let may_recode = matches!(amendment, Amendment::Tags(_));
+        let mut parcel = self.as_it_is(spot, &head, &asked, may_recode).await?;
+        let row = Arc::make_mut(&mut parcel.row);
+        let mut properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
+        amendment.apply(&mut properties)?;
+        row.tail = properties.encode();
+        self.commit(pass, lease, parcel).await?;
+        Ok(head.version)
+    }
+
+    /// A version that was decided, to be committed under a new order.
+    pub(crate) async fn as_it_is(
+        self: &Arc<Self>,
+        spot: &Spot,
+        head: &Head,
+        asked: &Asked,
+        may_recode: bool,
+    ) -> Result<Parcel, Error> {
         let whose = Whose {
             register: Arc::clone(&spot.register),
             slot: spot.slot,
         };
-        // A re-wrap waits for the drives instead: it would code all objects anew, with more parity for good.
-        let mut parcel = match matches!(amendment, Amendment::Tags(_)) && is_due(self, &head) {
-            true => reshaped(self, &whose, &head).await?,
-            false => {
-                self.same_bytes(whose, &self.row(spot, &head, &asked).await?)
-                    .await?
-            }
-        };
-        let row = Arc::make_mut(&mut parcel.row);
-        let mut properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-        amendment.apply(&mut properties)?;
-        (row.head.order, row.tail) = (Order::ZERO, properties.encode());
-        self.commit(pass, lease, parcel).await?;
-        Ok(head.version)
+        if may_recode && is_due(self, head) {
+            return reshaped(self, &whose, head).await;
+        }
+        let row = self.row(spot, head, asked).await?;
+        let mut parcel = self.same_bytes(whose, &row).await?;
+        Arc::make_mut(&mut parcel.row).head.order = Order::ZERO;
+        Ok(parcel)
     }
 
     /// A row to be committed again with the bytes that drives have. Where too few have their

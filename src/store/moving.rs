@@ -263,6 +263,10 @@ impl Crossing {
             }
         };
         if stays {
+            // With all copies made, a mover may have begun to take the versions away.
+            if in_new.len() == in_old.len() {
+                old.keep(&in_old).await?;
+            }
             new.shut(&old.known(), None).await?;
             return Ok(&self.old);
         }
@@ -314,6 +318,16 @@ impl<'a> Side<'a> {
     /// The last order of this lease.
     fn last(&self) -> Order {
         self.set.holder.last(self.decided.lease)
+    }
+
+    /// Sees to it that no tombstone on drives that were not heard will ever take these versions away.
+    async fn keep(&self, versions: &[Head]) -> Result<(), Error> {
+        let (asked, lease) = (&self.decided.asked, self.decided.lease);
+        for head in versions.iter().filter(|_| !self.sure) {
+            let parcel = self.set.as_it_is(self.spot, head, asked, true).await?;
+            self.set.commit(self.pass.clone(), lease, parcel).await?;
+        }
+        Ok(())
     }
 
     /// Sees to it that nothing of the key will ever show here. Of what drives that were not heard may have,

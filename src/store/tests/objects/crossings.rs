@@ -290,6 +290,47 @@ async fn who_hears_of_a_move_while_listing_misses_no_upload_and_no_part() {
     assert_eq!(listed, Ok(vec![first]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_movers_tombstone_that_shows_after_the_copy_was_taken_back_takes_nothing() {
+    for size in [99, 200 << 10] {
+        let (shore, bytes) = (Shore::new(), content(size, 1));
+        put(&shore.store(1, &[]), "k", &bytes).await;
+        calm().await;
+        // The copy reaches its three drives, the tombstone one.
+        let (left, homes) = (Arc::new(AtomicUsize::new(4)), all_in(1, Some(0)));
+        let sets = [(&shore.old, 0), (&shore.new, 1)];
+        let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
+        let mover = Store::new(deployment(), sets.into(), Arc::new(Nobody));
+        mover.set_homes(&homes);
+        grant(&mover, 2);
+        assert_eq!(mover.relocate(&|| true).await.left, 1);
+        drop(mover);
+        let mut marked = Vec::new();
+        for twin in &shore.old.twins {
+            let heads = heads(twin, "k").await;
+            marked.extend(
+                heads
+                    .iter()
+                    .any(|it| it.kind == Kind::Tombstone)
+                    .then_some(twin),
+            );
+        }
+        assert_eq!(marked.len(), 1);
+        marked[0].fail(Fault::Offline);
+        let new = Put {
+            expect: Expect::NoneMatch(Tags::Any),
+            ..put_of(1)
+        };
+        let refused = try_put(&shore.store(3, &homes), "k", &new, b"x").await;
+        assert_eq!(refused.err(), Some(Error::PreconditionFailed));
+        assert!(Shore::is_gone(&shore.new, "k").await);
+        marked[0].mend(Fault::Offline);
+        let store = shore.store(4, &homes);
+        relocate(&store, "k").await;
+        assert!(get(&store, "k").await == Ok(bytes), "{size}");
+    }
+}
+
 /// What comes after a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Then {
