@@ -118,7 +118,7 @@ struct Found {
 }
 
 /// Plays the worlds of these seeds on all cores until so many went wrong, but not for longer than that. Says
-/// how many it were, too.
+/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move: one in six.
 fn search(
     seeds: Range<u64>,
     within: Duration,
@@ -127,6 +127,7 @@ fn search(
 ) -> (u64, Vec<Found>) {
     let (began, next) = (Instant::now(), AtomicU64::new(seeds.start));
     let (played, found) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+    let only_pools = asked("SARSEN_SIM_POOLS").is_some();
     let lane = || {
         while found.lock().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -138,6 +139,9 @@ fn search(
                 mutant,
                 ..Plan::new(seed)
             };
+            if only_pools && !plan.pools {
+                continue;
+            }
             if let Err(wrong) = play(&plan) {
                 found.lock().push(Found { plan, wrong });
             }
