@@ -37,6 +37,10 @@ const REPLAY_BYTES: u64 = 32 << 20;
 const SHORT_BYTES: u64 = 1 << 20;
 /// Tables that wait to be flushed before commits wait too.
 const FROZEN_MAX: usize = 4;
+/// Jobs of a batch from which on more are likely to be on their way.
+const CROWD: usize = 4;
+/// Bytes of a batch from which on it costs more than its sync does.
+const SMALL_BATCH: usize = 256 << 10;
 /// The buffer is given back beyond this when a batch was unusually large.
 const BUFFER_KEPT: usize = 1 << 20;
 /// Kept free in a batch for what is dropped along with what was asked for.
@@ -222,6 +226,7 @@ impl Committer {
     pub(super) fn run(mut self) {
         let mut jobs = Vec::new();
         while let Some(bytes) = self.shared.queue.take(&mut jobs) {
+            let is_crowded = jobs.len() >= CROWD && bytes < SMALL_BATCH;
             let failed = self.commit(&mut jobs, bytes).err();
             let health = &self.shared.health;
             let unfit = || health.check_write().err().filter(|_| !health.is_hung());
@@ -232,6 +237,11 @@ impl Committer {
                 }
                 self.refuse_rest(&mut jobs, &error);
                 return;
+            }
+            if is_crowded {
+                // A batch costs as much CPU as a third of a small PUT. Where that is short, those who fill the next one go
+                // first; where a core is idle this returns at once, which no timer would.
+                std::thread::yield_now();
             }
         }
     }
