@@ -254,8 +254,13 @@ impl Crossing {
         let has = |head: &Head| in_old.iter().any(|other| same(head, other));
         let born = old.born().max(new.born());
         let stays = match (in_old.is_empty(), in_new.is_empty()) {
-            // It was shut out of its old home before it began in the new one.
-            (true, false) => return Ok(&self.new),
+            // If the slot has turned back, its old home may hide a copy that an earlier lease began.
+            (true, false) => {
+                let mut copied = new.known();
+                copied.retain(|head| head.born.epoch != old.decided.lease.epoch);
+                old.shut(&copied, None).await?;
+                return Ok(&self.new);
+            }
             // If the old home lacks something it was being emptied.
             (false, _) => in_new.iter().all(has),
             (true, true) => {
