@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use auth::{
     AccessKey, Action, Claim, Context, Endpoint, FormClaim, Identity, Owner, RequestView, Resource,
-    SecretKey, Session, Verified, verify_scraper,
+    SecretKey, Session, SessionKey, Verified, verify_scraper,
 };
 use ledger::{Credential, Ledger, State};
 use s3wire::{Domains, ErrorCode, S3Error};
@@ -222,19 +222,26 @@ impl Access {
         found.ok_or_else(|| ErrorCode::InvalidAccessKeyId.into())
     }
 
-    /// Whose session a token is of. Only one that was signed here has the ledger asked.
+    /// Whose session a token is of. Only one that was signed here, or names a key that may be new, has the ledger asked.
     async fn holder_of_session(
         &self,
         claimed: &AccessKey,
         token: &str,
         now: Timestamp,
     ) -> Result<(Arc<State>, Holder), S3Error> {
-        let opened = self.ledger.mint().open(token, now);
-        let (session, secret) = opened.map_err(|error| of_auth(&error))?;
-        if session.access_key != claimed.as_str() {
-            return Err(ErrorCode::InvalidTokenId.into());
-        }
-        let find = |state: &State| Ok(find_session(&session, &secret, state));
+        let invalid = || of_auth(&auth::Error::InvalidToken);
+        let id = SessionKey::named_by(token).ok_or_else(invalid)?;
+        let find = |state: &State| {
+            if state.session_keys.may_lack(id) {
+                return Ok(None);
+            }
+            let key = state.session_keys.get(id).ok_or_else(invalid)?;
+            let (session, secret) = key.open(token, now).map_err(|error| of_auth(&error))?;
+            match session.access_key == claimed.as_str() {
+                true => Ok(find_session(&session, &secret, state)),
+                false => Err(ErrorCode::InvalidTokenId.into()),
+            }
+        };
         let found = self.known(find).await?;
         found.ok_or_else(|| ErrorCode::InvalidTokenId.into())
     }

@@ -163,7 +163,9 @@ impl TokenService {
             kind: wish.kind,
             claims: bearer.claims,
         };
-        let (token, secret) = self.ledger.mint().issue(&session, now);
+        let key = self.ledger.session_key(now).await;
+        let (key_id, key) = key.map_err(|error| of_ledger(&error))?;
+        let (token, secret) = key.issue(key_id, &session);
         self.access.roll().note(&session, now);
         tracing::debug!(owner = ?session.owner, session = session.access_key, ?life, "a session begins");
         let guest = match (&session.owner, bearer.grant) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use auth::SessionKey;
 use serde::{Deserialize, Serialize};
 
 use crate::buckets::{Encryption, Versioning};
@@ -140,6 +141,13 @@ pub enum Command {
     },
     /// Something changes about master keys, or a re-wrap.
     Keys(KeysChange),
+    /// Sessions are signed by a new key.
+    AddSessionKey {
+        /// The key.
+        key: SessionKey,
+        /// When, in milliseconds: it is refused within a day of the last one.
+        now_ms: u64,
+    },
     /// A change that is made once, however often it is sent: between nodes an answer may be lost.
     /// [`Ledger::propose`](crate::Ledger::propose) makes it of the others.
     Once {

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use auth::Mint;
 use drive::Drive;
 use futures_util::future::{BoxFuture, join_all};
 use openraft::error::{ClientWriteError, RaftError};
@@ -110,7 +109,8 @@ pub struct Ledger {
     found: Option<LogId<u64>>,
     pub(crate) machine: Machine,
     pub(crate) sealer: Sealer,
-    mint: Mint,
+    /// Held while a new key for sessions is proposed.
+    pub(crate) rotating: Arc<tokio::sync::Semaphore>,
     keyring_root: Zeroizing<[u8; 32]>,
     wire: Arc<dyn Wire>,
     pub(crate) live: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
@@ -184,7 +184,7 @@ impl Ledger {
             machine,
             sealer,
             keyring_root: config.secret.derive("sarsen 2026-12-24 keyring v1"),
-            mint: Mint::new(config.secret.derive("sarsen 2026-12-18 sessions v1")),
+            rotating: Arc::new(tokio::sync::Semaphore::new(1)),
             wire,
             live: config.live,
             detour: Detour::default(),
@@ -461,11 +461,6 @@ impl Ledger {
             true => Duration::ZERO,
             false => self.current.lock().elapsed(),
         }
-    }
-
-    /// What signs temporary credentials, on all nodes alike.
-    pub fn mint(&self) -> &Mint {
-        &self.mint
     }
 
     /// What the keys derive from that encrypt objects, on all nodes alike.

@@ -12,6 +12,7 @@ use crate::identities::{Identities, IdentityChange};
 use crate::keys::Keys;
 use crate::pools::Pools;
 use crate::refusal::Refusal;
+use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
 use crate::shared::Shared;
 
@@ -103,6 +104,9 @@ pub struct State {
     /// Users, groups and policies.
     #[serde(default)]
     pub identities: Shared<Identities>,
+    /// What signs their sessions.
+    #[serde(default)]
+    pub session_keys: Shared<SessionKeys>,
     /// What operators set for all nodes.
     #[serde(default)]
     pub settings: Shared<Settings>,
@@ -130,12 +134,7 @@ impl State {
             }
             Command::Pools(change) => self.change_pools(epoch, change),
             Command::Grant { node, start } => {
-                let lease = Lease {
-                    node: *node,
-                    start: *start,
-                    grant: epoch.as_u64(),
-                };
-                self.leases = vec![lease; usize::from(Slot::COUNT)];
+                self.grant_all(epoch, *node, *start);
                 Ok(())
             }
             Command::Lease { grants } => {
@@ -184,8 +183,16 @@ impl State {
                 settings.apply(change, epoch.as_u64(), *now_ms)
             }
             Command::Keys(change) => self.keys.change().apply(change, epoch.as_u64()),
+            Command::AddSessionKey { key, now_ms } => {
+                self.session_keys.change().add(key, epoch.as_u64(), *now_ms)
+            }
             Command::Once { command, .. } => self.apply(index, command),
         }
+    }
+
+    fn grant_all(&mut self, epoch: Epoch, node: u64, start: u64) {
+        let grant = epoch.as_u64();
+        self.leases = vec![Lease { node, start, grant }; usize::from(Slot::COUNT)];
     }
 
     fn change_identities(

@@ -65,7 +65,7 @@ struct Child {
     counts: bool,
 }
 
-fn begin(access: &Access, owner: Owner, policy: Option<&str>) -> Child {
+async fn begin(access: &Access, owner: Owner, policy: Option<&str>) -> Child {
     let since = access.ledger.view().identities.sessions_since(&owner, None);
     let session = Session {
         kind: None,
@@ -77,7 +77,8 @@ fn begin(access: &Access, owner: Owner, policy: Option<&str>) -> Child {
         claims: BTreeMap::new(),
     };
     let now = Timestamp::from_millis(NOW);
-    let (token, secret) = access.ledger.mint().issue(&session, now);
+    let (id, key) = access.ledger.session_key(now).await.unwrap();
+    let (token, secret) = key.issue(id, &session);
     Child {
         name: session.access_key,
         secret,
@@ -150,7 +151,7 @@ async fn take(access: &Access, step: Step, children: &mut Vec<Child>) {
             vec![IdentityChange::EndSessions { owner: Some(eve()) }]
         }
         Step::Begin(policy) => {
-            children.push(begin(access, Owner::User(eve()), policy));
+            children.push(begin(access, Owner::User(eve()), policy).await);
             Vec::new()
         }
         Step::Make(policy) => {
@@ -251,10 +252,36 @@ proptest! {
 }
 
 #[tokio::test]
+async fn sessions_outlive_the_rotation_of_their_key() {
+    let access = access().await;
+    let old = begin(&access, Owner::Root, None).await;
+    let tomorrow = Timestamp::from_millis(NOW + 86_400_000);
+    let mut changes = access.ledger.changes();
+    let (first, _) = access.ledger.session_key(tomorrow).await.unwrap();
+    let rotated = |_: &u64| !access.ledger.view().session_keys.may_lack(first + 1);
+    changes.wait_for(rotated).await.unwrap();
+    let new = begin(&access, Owner::Root, None).await;
+    let named = |child: &Child| SessionKey::named_by(child.token.as_ref().unwrap()).unwrap();
+    assert!(named(&old) == first && named(&new) > first);
+    for child in [&old, &new] {
+        let ask = async |token: &str| {
+            let signer = (child.name.as_str(), child.secret.clone());
+            identify(&access, signer, Some(token), NOW).await.map(drop)
+        };
+        let token = child.token.as_ref().unwrap();
+        assert_eq!(ask(token).await, Ok(()));
+        for other in [0, named(&old) ^ named(&new) ^ named(child), u64::MAX] {
+            let renamed = token.replacen(&named(child).to_string(), &other.to_string(), 1);
+            assert_eq!(ask(&renamed).await, Err(InvalidTokenId), "{other}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_token_goes_with_its_own_key_and_secret_alone() {
     let access = access().await;
-    let one = begin(&access, Owner::Root, None);
-    let other = begin(&access, Owner::User("eve".to_owned()), None);
+    let one = begin(&access, Owner::Root, None).await;
+    let other = begin(&access, Owner::User("eve".to_owned()), None).await;
     let ask = async |name: &str, secret: &SecretKey, token: Option<&str>, now_ms| {
         let identified = identify(&access, (name, secret.clone()), token, now_ms).await;
         identified.map(|identified| identified.is_in_person())
@@ -298,7 +325,7 @@ async fn a_guest_may_what_their_policies_allow() {
         let policies = policies.iter().map(|&policy| policy.to_owned());
         let guest = Owner::Guest(name.to_owned(), policies.collect());
         let told = format!("{guest:?}");
-        let begun = begin(&access, guest, None);
+        let begun = begin(&access, guest, None).await;
         let signer = (begun.name.as_str(), begun.secret);
         let identified = identify(&access, signer, begun.token.as_deref(), NOW).await;
         assert_eq!(may(&access, &identified), allowed, "{told}");
