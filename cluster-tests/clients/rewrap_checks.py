@@ -214,3 +214,44 @@ def policies_say_whose_master_keys_are():
         s3.put_object(SSEKMSKeyId="team-a", **at)
         for written in ("others", "arn:aws:kms:others"):
             refused("AccessDenied", s3.put_object, SSEKMSKeyId=written, **at)
+
+
+@check
+def policies_keep_a_tenant_to_their_master_keys():
+    with Server() as server:
+        root, owner, bucket = admin(server), server.client(), server.bucket()
+
+        def user(name, denial):
+            statements = [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}, {"Effect": "Deny", **denial}]
+            root.policy_add(name, policy={"Version": "2012-10-17", "Statement": statements})
+            return server.client(SECRET, new_user(server, name)[0])
+
+        def under(key):
+            return {"Bucket": bucket, "Key": key, "ServerSideEncryption": "aws:kms", "SSEKMSKeyId": key}
+
+        for key in ("tenant-a", "tenant-b"):
+            root.kms_key_create(key)
+            owner.put_object(Body=key.encode(), **under(key))
+        tenant = user("a", {"Action": ["kms:GenerateDataKey", "kms:Decrypt"], "NotResource": "arn:minio:kms:::tenant-a*"})
+        theirs = {"Bucket": bucket, "Key": "tenant-b"}
+        upload = {"UploadId": owner.create_multipart_upload(**under("tenant-b"))["UploadId"], **theirs}
+        default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "tenant-b"}}]}
+        refused("403", tenant.head_object, **theirs)
+        for call, named in [
+                (tenant.get_object, theirs), (tenant.copy_object, {"CopySource": theirs, **under("tenant-a")}),
+                (tenant.put_object, under("tenant-b")), (tenant.put_object, {**under("tenant-b"), "SSEKMSKeyId": "arn:aws:kms:tenant-b"}),
+                (tenant.put_object, {"ServerSideEncryption": "aws:kms", **theirs}), (tenant.put_object, under("there-is-none")),
+                (tenant.create_multipart_upload, under("tenant-b")), (tenant.upload_part, {"PartNumber": 1, **upload}),
+                (tenant.put_bucket_encryption, {"Bucket": bucket, "ServerSideEncryptionConfiguration": default})]:
+            refused("AccessDenied", call, **named)
+        tenant.put_object(Bucket=bucket, Key="sse-s3", Body=b"own")
+        tenant.copy_object(CopySource={"Bucket": bucket, "Key": "sse-s3"}, **under("tenant-a"))
+        equal(tenant.get_object(Bucket=bucket, Key="tenant-a")["Body"].read(), b"own", "under their own key")
+        owner.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=default)
+        refused("AccessDenied", tenant.put_object, Bucket=bucket, Key="by-default")
+
+        writer = user("writer", {"Action": "kms:Decrypt", "Resource": "arn:minio:kms:::*"})
+        part = {"PartNumber": 1, "ETag": writer.upload_part(PartNumber=1, Body=b"part", **upload)["ETag"]}
+        writer.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+        refused("AccessDenied", writer.get_object, **theirs)
+        equal(owner.get_object(**theirs)["Body"].read(), b"part", "what somebody wrote who may not read")

@@ -284,6 +284,10 @@ actions! {
         API
         /// Make a master key.
         CreateKey
+        /// Read objects of SSE-KMS under a master key. Everybody may, unless it is denied.
+        Decrypt
+        /// Write them, likewise.
+        GenerateDataKey
         /// Try a master key.
         KeyStatus
         /// List master keys.

@@ -191,9 +191,9 @@ pub(crate) async fn put_encryption(
     call: Call,
 ) -> Result<Answer, S3Error> {
     let bucket = call.bucket(&op.bucket)?.id();
-    let document = call.body(Properties::default())?.document().await?;
-    let wished = s3wire::parse_encryption(&document)?;
-    sealing::bucket_key(door, bucket, wished.clone().wish()).await?;
+    let (call, body) = call.split(Properties::default())?;
+    let wished = s3wire::parse_encryption(&body.document().await?)?;
+    sealing::bucket_key(door, &call, bucket, wished.clone().wish()).await?;
     set_encryption(door, &op, Some(wished)).await?;
     Ok(Answer::empty(StatusCode::OK))
 }

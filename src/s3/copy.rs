@@ -58,8 +58,8 @@ impl Source {
             let found = found.map_err(|error| of_source(&error, of))?;
             granted.confirm(&call.asker, of.version, &found)?;
             let (head, mut properties) = (found.head, found.properties.clone());
-            let (at, customer) = ((bucket.id(), &of.key), call.keys.source.as_ref());
-            let lock = sealing::lock_of(door, at, customer, &properties).await?;
+            let (at, opening) = ((bucket.id(), &of.key), (call, sealing::Opening::Source));
+            let lock = sealing::lock_of(door, at, opening, &properties).await?;
             let lock = lock.as_ref();
             sealing::open_sums(lock, &mut properties.checksums)?;
             let etag = sealing::shown(door, (bucket.id(), of.key.as_str()), head.etag);
@@ -246,7 +246,7 @@ pub(crate) async fn part(door: &Door, op: &UploadPartCopy, call: &Call) -> Resul
     let cut = |source: &Head| part_of(op, source.size);
     let source = Source::begin(door, call, &op.source, cut).await?;
     let at = (bucket, &op.key);
-    let lock = lock_of(door, at, call.keys.object.as_ref(), &upload).await?;
+    let lock = lock_of(door, at, call, &upload).await?;
     let lock = lock.as_ref();
     let body = CopyBody {
         bytes: source.bytes,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use access::{Access, Asker, Caller, Identified, Served};
-use auth::{Action, Endpoint, Identity, RequestView, Verified};
+use auth::{Action, Context, Endpoint, Identity, RequestView, Resource, Verified};
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HeaderName, SERVER};
 use http::request::Parts;
@@ -134,6 +134,15 @@ impl Call {
     pub(crate) fn confirm(&self, version: Option<VersionId>, found: &Found) -> Result<(), S3Error> {
         let granted = self.granted.as_ref().ok_or(ErrorCode::AccessDenied)?;
         granted.confirm(&self.asker, version, found)
+    }
+
+    /// Whether whoever asks may use a master key for an object of SSE-KMS. Policies of MinIO never say so: it takes a denial to
+    /// keep anybody from it.
+    pub(crate) fn may_use_key(&self, action: Action, master: &str) -> Result<(), S3Error> {
+        let key = Resource::Key(master.to_owned());
+        let say = self.asker.say(&self.state, &key)?;
+        self.asker
+            .unless_denied(&say, action, &key, &Context::default())
     }
 
     /// Whether a list of buckets shows this one.

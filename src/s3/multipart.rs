@@ -4,8 +4,8 @@ use http::StatusCode;
 use http::header::ETAG;
 use s3wire::{
     AbortMultipartUpload, Checksum, ChecksumType, ChecksumWanted, CompleteMultipartUpload,
-    Completed, CreateMultipartUpload, CustomerKey, ErrorCode, ListParts, ListedPart, S3Error,
-    UploadDescription, UploadPart,
+    Completed, CreateMultipartUpload, ErrorCode, ListParts, ListedPart, S3Error, UploadDescription,
+    UploadPart,
 };
 use store::{
     ChecksumForm, Complete, Extent, NewUpload, Part, Properties, PutPart, Upload, WantedChecksum,
@@ -19,7 +19,7 @@ use crate::complete::{etag_of, judge};
 use crate::door::{Call, Door};
 use crate::error::of_store;
 use crate::object::{VERSION_ID, expect, properties, shown, versioning};
-use crate::sealing::{self, At, Lock, Sealing};
+use crate::sealing::{self, At, Lock, Opening, Sealing};
 
 /// The largest part (S3 User Guide, "Multipart upload limits").
 pub(crate) const PART_MAX: u64 = 5 << 30;
@@ -128,16 +128,16 @@ fn check_wanted(upload: &Upload, call: &Call) -> Result<(), S3Error> {
 pub(crate) async fn lock_of(
     door: &Door,
     at: At<'_>,
-    customer: Option<&CustomerKey>,
+    call: &Call,
     upload: &Upload,
 ) -> Result<Option<Lock>, S3Error> {
-    let lock = sealing::lock_of(door, at, customer, &upload.properties).await;
-    lock.map_err(|error| match (error.code, customer) {
+    let lock = sealing::lock_of(door, at, (call, Opening::Upload), &upload.properties).await;
+    lock.map_err(|error| match (error.code, &call.keys.object) {
         (ErrorCode::InvalidRequest, None) => S3Error::request(
             "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate \
              encryption parameters.",
         ),
-        (ErrorCode::AccessDenied, _) => S3Error::request(
+        (ErrorCode::AccessDenied, Some(_)) => S3Error::request(
             "The provided encryption parameters did not match the ones used originally.",
         ),
         _ => error,
@@ -169,7 +169,7 @@ pub(crate) async fn upload_part(
     check_wanted(&upload, &call)?;
     let now = call.now;
     let at = (bucket, &op.key);
-    let lock = lock_of(door, at, call.keys.object.as_ref(), &upload).await?;
+    let lock = lock_of(door, at, &call, &upload).await?;
     let lock = lock.as_ref();
     let body = call.body(Properties::default())?;
     if body.size() > PART_MAX {
@@ -219,9 +219,9 @@ pub(crate) async fn list_parts(
     };
     parts.truncate(max);
     // Whoever brings no key is told all but the checksums.
-    let (at, customer) = ((bucket, &op.key), call.keys.object.as_ref());
-    if customer.is_some() || !sealing::needs_customer(&upload.properties) {
-        let lock = lock_of(door, at, customer, &upload).await?;
+    let at = (bucket, &op.key);
+    if call.keys.object.is_some() || !sealing::needs_customer(&upload.properties) {
+        let lock = lock_of(door, at, call, &upload).await?;
         sealing::open_extents(door, at, lock.as_ref(), extents(&mut parts))?;
     }
     let listed: Vec<ListedPart> = parts.iter().map(listed).collect();
@@ -246,7 +246,7 @@ fn listed(part: &Part) -> ListedPart {
 pub(crate) async fn complete(
     door: &Door,
     op: &CompleteMultipartUpload,
-    mut call: Call,
+    call: Call,
 ) -> Result<Answer, S3Error> {
     let bucket = call.bucket(&op.bucket)?;
     let _pass = door.store.enter(bucket.id());
@@ -254,9 +254,8 @@ pub(crate) async fn complete(
     let at = (bucket.id(), &op.key);
     let expect = expect(door, at, &op.conditions)?;
     let now = call.now;
-    let customer = call.keys.object.take();
-    let document = call.body(Properties::default())?.document().await?;
-    let named = s3wire::parse_complete(&document)?;
+    let (call, body) = call.split(Properties::default())?;
+    let named = s3wire::parse_complete(&body.document().await?)?;
     let id = parse_id(&op.upload_id)?;
     let (mut judged, mut lock) = (0, None);
     let written = loop {
@@ -265,16 +264,16 @@ pub(crate) async fn complete(
             Err(store::Error::NoSuchUpload) => {
                 let etag = etag_of(&named).ok_or(ErrorCode::NoSuchUpload)?;
                 let written = became(door, at, id, etag, now).await;
-                lock = lock_again(door, at, customer.as_ref(), written.as_ref().ok()).await;
+                lock = lock_again(door, at, &call, written.as_ref().ok()).await;
                 break written;
             }
             found => found.map_err(|error| of_store(&error))?,
         };
         let (upload, mut parts) = found;
         // A client's key is needed for checksums alone: the object's follows from those of its parts.
-        let spared = customer.is_none() && upload.properties.wanted.is_none();
+        let spared = call.keys.object.is_none() && upload.properties.wanted.is_none();
         if !spared || !sealing::needs_customer(&upload.properties) {
-            lock = lock_of(door, at, customer.as_ref(), &upload).await?;
+            lock = lock_of(door, at, &call, &upload).await?;
         }
         let lock = lock.as_ref();
         sealing::open_extents(door, at, lock, extents(&mut parts))?;
@@ -336,7 +335,7 @@ async fn became(
 async fn lock_again(
     door: &Door,
     at: At<'_>,
-    customer: Option<&CustomerKey>,
+    call: &Call,
     written: Option<&Written>,
 ) -> Option<Lock> {
     let written = written?;
@@ -346,7 +345,7 @@ async fn lock_again(
         .await
         .ok();
     let found = found.filter(|found| found.properties.checksums == written.checksums)?;
-    sealing::lock_of(door, at, customer, &found.properties)
+    sealing::lock_of(door, at, (call, Opening::Upload), &found.properties)
         .await
         .ok()?
 }

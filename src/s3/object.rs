@@ -280,7 +280,7 @@ pub(crate) async fn unlock(
     properties: &mut Properties,
 ) -> Result<Option<Lock>, S3Error> {
     let at = (call.bucket(bucket)?.id(), key);
-    let lock = sealing::lock_of(door, at, call.keys.object.as_ref(), properties).await?;
+    let lock = sealing::lock_of(door, at, (call, sealing::Opening::Object), properties).await?;
     sealing::open_sums(lock.as_ref(), &mut properties.checksums)?;
     sealing::open_extents(door, at, lock.as_ref(), &mut properties.extents)?;
     Ok(lock)

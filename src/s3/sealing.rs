@@ -2,6 +2,7 @@
 //! the server (SSE-S3 and SSE-KMS).
 
 use access::{encryption_of, of_kms};
+use auth::Action;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::header::HeaderName;
@@ -110,7 +111,7 @@ pub(crate) async fn new_lock(
     let customer = call.keys.object.as_ref();
     let (kind, outer) = match (customer, wished(door, bucket, call)) {
         (Some(customer), _) => (Kind::Customer, OuterKey::new(*customer.reveal())),
-        (None, Some(wished)) => bucket_key(door, bucket.id(), wished).await?,
+        (None, Some(wished)) => bucket_key(door, call, bucket.id(), wished).await?,
         (None, None) => return Ok(None),
     };
     let context = properties.context(door.store.deployment(), bucket.id(), key);
@@ -134,6 +135,7 @@ fn wished(door: &Door, bucket: &Bucket, call: &Call) -> Option<Encryption> {
 /// The key for new objects of a bucket that are to be encrypted so.
 pub(crate) async fn bucket_key(
     door: &Door,
+    call: &Call,
     bucket: BucketId,
     wished: Encryption,
 ) -> Result<(Kind, OuterKey), S3Error> {
@@ -141,6 +143,13 @@ pub(crate) async fn bucket_key(
         Encryption::Server => (None, None),
         Encryption::Named { key, context } => (key, Some(context)),
     };
+    if context.is_some() {
+        let default = door.keyring.source().default_key();
+        call.may_use_key(
+            Action::GenerateDataKey,
+            master.as_deref().unwrap_or(default),
+        )?;
+    }
     let era = door.ledger.view().keys.era;
     let found = door.keyring.bucket_key(bucket, master.as_deref(), era);
     let (wrapped, key) = found.await.map_err(of_kms)?;
@@ -169,13 +178,29 @@ fn not_applicable() -> S3Error {
     S3Error::request("The encryption parameters are not applicable to this object.")
 }
 
+/// What a request wants to open.
+#[derive(Clone, Copy)]
+pub(crate) enum Opening {
+    /// The object that it reads.
+    Object,
+    /// The one that it copies.
+    Source,
+    /// The upload that it is part of.
+    Upload,
+}
+
 /// How an object or an upload is encrypted that is there.
 pub(crate) async fn lock_of(
     door: &Door,
     at: At<'_>,
-    customer: Option<&CustomerKey>,
+    (call, opening): (&Call, Opening),
     properties: &Properties,
 ) -> Result<Option<Lock>, S3Error> {
+    let (customer, action) = match opening {
+        Opening::Object => (call.keys.object.as_ref(), Action::Decrypt),
+        Opening::Source => (call.keys.source.as_ref(), Action::Decrypt),
+        Opening::Upload => (call.keys.object.as_ref(), Action::GenerateDataKey),
+    };
     let Some(envelope) = &properties.envelope else {
         return match customer {
             None => Ok(None),
@@ -184,6 +209,9 @@ pub(crate) async fn lock_of(
     };
     let envelope = Envelope::from_bytes(envelope).map_err(|SealError| ErrorCode::InternalError)?;
     let kind = envelope.kind();
+    if let Kind::Named { key, .. } = kind {
+        call.may_use_key(action, &key.master)?;
+    }
     let outer = outer(door, at.0, kind, customer).await?;
     let context = properties.context(door.store.deployment(), at.0, at.1);
     let opened = envelope.open(&outer, &context);
