@@ -197,7 +197,7 @@ fn told(section: &Section, settings: &Settings, call: &Call, with_secrets: bool)
 }
 
 async fn replace(call: &Call, text: &str) -> Result<Answer, S3Error> {
-    let new = Settings::parse(text)?;
+    let new = Settings::import(text)?;
     change(call, |settings| {
         *settings = new;
         Ok(())

@@ -1,5 +1,6 @@
 //! Settings that change while nodes run, as operators write them: `api requests_max=64`.
 
+mod import;
 mod known;
 
 use std::cmp::Reverse;

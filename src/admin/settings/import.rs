@@ -1,0 +1,115 @@
+//! What `config export` wrote, here or on MinIO. That one writes every setting that it has, whether anybody set it or not.
+
+use s3wire::S3Error;
+
+use super::{Section, Settings, line, pairs, wrong};
+
+/// What MinIO exports where nobody has set anything, as the releases of August 2023 and January 2025 do.
+const UNTOUCHED: &str = "
+api cluster_deadline=10s cors_allow_origin=* remote_transport_deadline=2h list_quorum=strict replication_priority=auto
+api replication_max_workers=500 replication_max_lrg_workers=10 transition_workers=100 delete_cleanup_interval=5m odirect=on
+api gzip_objects=off root_access=on sync_events=off object_max_versions=9223372036854775807
+audit_webhook batch_size=1
+batch replication_workers_wait=0ms keyrotation_workers_wait=0ms expiration_workers_wait=0ms
+drive max_timeout=30s
+heal bitrotscan=off max_sleep=250ms max_io=100
+ilm transition_workers=100 expiration_workers=100
+logger_webhook batch_size=1
+scanner alert_excess_versions=100 alert_excess_folders=50000
+storage_class rrs=EC:1 optimize=availability
+";
+/// They are of MinIO's console, and of its maker's support: nothing is lost with them.
+const BESIDE_THE_POINT: [&str; 3] = ["browser", "callhome", "subnet"];
+
+/// One setting of an export.
+struct Said<'a> {
+    section: &'a str,
+    key: String,
+    value: String,
+}
+
+impl Said<'_> {
+    fn is_known(&self) -> bool {
+        Section::parse(self.section).is_ok_and(|section| section.key(&self.key).is_ok())
+    }
+
+    /// Whether it is no wish of anybody, in an export of MinIO.
+    fn is_idle(&self) -> bool {
+        let subsystem = self.section.split(':').next().unwrap_or_default();
+        let pair = format!("{}={}", self.key, self.value);
+        let untouched = UNTOUCHED.lines().any(|line| {
+            let mut words = line.split(' ');
+            words.next() == Some(subsystem) && words.any(|word| word == pair)
+        });
+        untouched || self.value.is_empty() || BESIDE_THE_POINT.contains(&subsystem)
+    }
+}
+
+impl Settings {
+    /// Reads an export. Of one of MinIO, which is known by settings that there are not here, only what somebody has set counts: that it
+    /// does not scrub by default must not end scrubs. If any of that cannot be had here, all of it is named, and nothing is taken.
+    pub(crate) fn import(text: &str) -> Result<Self, S3Error> {
+        let mut said = Vec::new();
+        for line in text.lines().map(str::trim) {
+            if !line.is_empty() && !line.starts_with('#') {
+                let (section, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+                let of_section = |(key, value)| Said {
+                    section,
+                    key,
+                    value,
+                };
+                said.extend(pairs(rest)?.into_iter().map(of_section));
+            }
+        }
+        if !said.iter().any(|it| !it.is_known() && it.is_idle()) {
+            return Self::parse(text);
+        }
+        said.retain(|it| !it.is_idle());
+        let unknown = said.iter().filter(|it| !it.is_known());
+        let unknown: Vec<_> = unknown
+            .map(|it| format!("{} {}", it.section, it.key))
+            .collect();
+        if !unknown.is_empty() {
+            let unknown = unknown.join(", ");
+            return Err(wrong(format!(
+                "there are no such settings here; take them out, if you can do without: {unknown}"
+            )));
+        }
+        let mut settings = Self::default();
+        for it in &said {
+            let pair = (it.key.as_str(), it.value.as_str());
+            settings.set(&line(&Section::parse(it.section)?, [pair].into_iter()))?;
+        }
+        Ok(settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// By the release of January 2025, after `config set api requests_max=99`; shortened.
+    const EXPORTED: &str = include_str!("exported-by-minio.txt");
+
+    fn imported(text: &str) -> Result<String, String> {
+        let settings = Settings::import(text).map_err(|error| error.message.into_owned())?;
+        Ok(settings.to_string())
+    }
+
+    #[test]
+    fn of_minios_export_counts_what_somebody_has_set() {
+        assert_eq!(imported(EXPORTED), Ok("api requests_max=99\n".to_owned()));
+        let audit = "audit_webhook:a endpoint=http://audit proxy= batch_size=1";
+        let with_audit = imported(&format!("{EXPORTED}{audit}")).unwrap();
+        assert!(with_audit.ends_with("audit_webhook:a endpoint=http://audit\n"));
+        let own = "heal bitrotscan=off\n";
+        assert_eq!(imported(own), Ok(own.to_owned()));
+    }
+
+    #[test]
+    fn no_wish_is_dropped() {
+        let wishes = EXPORTED.replace("root_access=on", "root_access=off") + "etcd endpoints=a";
+        let why = imported(&wishes).unwrap_err();
+        assert!(why.ends_with(": api root_access, etcd endpoints"), "{why}");
+    }
+}
