@@ -1,5 +1,6 @@
 //! What must hold in every world, beside what clients are told.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -212,6 +213,8 @@ async fn is_whole(world: &World) -> Result<(), String> {
                     .iter()
                     .map(|row| row.head)
                     .collect();
+                // Those of the null version have other versions between them.
+                heads.sort_by_key(|head| (head.version, Reverse(head.order)));
                 heads.dedup_by_key(|head| head.version);
                 Some(heads)
             };
