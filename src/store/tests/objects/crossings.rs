@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drive::Fault;
+use drive::{Fault, Twin};
 use store::{
     Depth, Error, Expect, Home, ListRequest, ListedVersion, Nobody, Put, Store, Tags,
     UploadsRequest, Versioning, VersionsRequest,
@@ -305,16 +305,7 @@ async fn a_movers_tombstone_that_shows_after_the_copy_was_taken_back_takes_nothi
         grant(&mover, 2);
         assert_eq!(mover.relocate(&|| true).await.left, 1);
         drop(mover);
-        let mut marked = Vec::new();
-        for twin in &shore.old.twins {
-            let heads = heads(twin, "k").await;
-            marked.extend(
-                heads
-                    .iter()
-                    .any(|it| it.kind == Kind::Tombstone)
-                    .then_some(twin),
-            );
-        }
+        let marked = holders(&shore.old, Kind::Tombstone).await;
         assert_eq!(marked.len(), 1);
         marked[0].fail(Fault::Offline);
         let new = Put {
@@ -329,6 +320,43 @@ async fn a_movers_tombstone_that_shows_after_the_copy_was_taken_back_takes_nothi
         relocate(&store, "k").await;
         assert!(get(&store, "k").await == Ok(bytes), "{size}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_was_cut_off_does_not_show_after_its_slot_turned_back() {
+    let shore = Shore::new();
+    put(&shore.store(1, &all_in(1, None)), "k", b"first").await;
+    calm().await;
+    // The copy reaches two drives of four: enough to be finished, and few enough to be missed.
+    let left = Arc::new(AtomicUsize::new(2));
+    let sets = [(&shore.old, 0), (&shore.new, 1)];
+    let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
+    let mover = Store::new(deployment(), sets.into(), Arc::new(Nobody));
+    mover.set_homes(&all_in(0, Some(1)));
+    grant(&mover, 2);
+    assert_eq!(mover.relocate(&|| true).await.left, 1);
+    drop(mover);
+    let away = holders(&shore.old, Kind::Object).await;
+    assert_eq!(away.len(), 2);
+    away.iter().for_each(|twin| twin.fail(Fault::Offline));
+    let back = all_in(1, Some(0));
+    let written = try_put(&shore.store(3, &back), "k", &put_of(6), b"second").await;
+    away.iter().for_each(|twin| twin.mend(Fault::Offline));
+    let store = shore.store(4, &back);
+    relocate(&store, "k").await;
+    let acknowledged = if written.is_ok() { "second" } else { "first" };
+    assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+}
+
+/// The drives that have a row of this kind of the key `k`.
+async fn holders(rig: &Rig, kind: Kind) -> Vec<&Twin> {
+    let mut holders = Vec::new();
+    for twin in &rig.twins {
+        if heads(twin, "k").await.iter().any(|it| it.kind == kind) {
+            holders.push(twin);
+        }
+    }
+    holders
 }
 
 /// What comes after a crash.
