@@ -334,11 +334,30 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
+    /// clap looks at this itself only with debug assertions, which our profile has not.
+    fn names_are_unique(word: &clap::Command) {
+        let mut names = BTreeSet::new();
+        for argument in word.get_arguments() {
+            let aliases = argument.get_all_aliases().unwrap_or_default();
+            let longs = argument.get_long().into_iter().chain(aliases);
+            let short = argument.get_short().map(|short| format!("-{short}"));
+            let flags = longs.map(|long| format!("--{long}")).chain(short);
+            for name in flags.chain([argument.get_id().to_string()]) {
+                assert!(names.insert(name.clone()), "{name} of {word}");
+            }
+        }
+        word.get_subcommands().for_each(names_are_unique);
+    }
+
     #[test]
-    fn the_grammar_is_sound() {
-        Line::command().debug_assert();
+    fn no_two_arguments_of_a_word_share_a_name() {
+        let mut grammar = Line::command();
+        grammar.build();
+        names_are_unique(&grammar);
     }
 
     #[test]

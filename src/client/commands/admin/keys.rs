@@ -72,7 +72,7 @@ pub(crate) struct Key {
     alias: String,
     /// The access key.
     #[arg(value_name = "ACCESS-KEY")]
-    name: String,
+    access_key: String,
 }
 
 /// Whose sessions are to end.
@@ -228,9 +228,11 @@ impl Word {
             Self::Remove(key) => {
                 let server = session.server(&session.remote(&key.alias)?.alias)?;
                 let remove = Admin::new(&server, Method::DELETE, "delete-service-account");
-                remove.query("accessKey", &key.name).done().await?;
-                let line = format!("Removed access key `{}` successfully.", key.name);
-                session.say.tell(json!({ "accessKey": key.name }), line)
+                remove.query("accessKey", &key.access_key).done().await?;
+                let line = format!("Removed access key `{}` successfully.", key.access_key);
+                session
+                    .say
+                    .tell(json!({ "accessKey": key.access_key }), line)
             }
             Self::Info(info) => info.run(session, OF_ANY).await,
             Self::StsRevoke(sessions) => sessions.end(session, realm).await,
@@ -276,11 +278,13 @@ async fn edit(
     done: &str,
 ) -> Result<(), Error> {
     let server = session.server(&session.remote(&key.alias)?.alias)?;
-    let edit =
-        Admin::new(&server, Method::POST, "update-service-account").query("accessKey", &key.name);
+    let edit = Admin::new(&server, Method::POST, "update-service-account")
+        .query("accessKey", &key.access_key);
     edit.secret(&fields.into())?.done().await?;
-    let line = format!("{done} access key `{}` successfully.", key.name);
-    session.say.tell(json!({ "accessKey": key.name }), line)
+    let line = format!("{done} access key `{}` successfully.", key.access_key);
+    session
+        .say
+        .tell(json!({ "accessKey": key.access_key }), line)
 }
 
 #[cfg(test)]
