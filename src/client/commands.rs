@@ -135,8 +135,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Tag(tag::Word),
     /// Say what anybody may do with a bucket.
-    #[command(subcommand, alias = "policy")]
-    Anonymous(anonymous::Word),
+    #[command(alias = "policy")]
+    Anonymous(anonymous::Anonymous),
     /// Administrate users, groups, policies and access keys.
     #[command(subcommand)]
     Admin(admin::Word),
@@ -202,7 +202,7 @@ impl Command {
             Self::Tree(tree) => tree.run(&session).await,
             Self::Share(word) => word.run(&session).await,
             Self::Tag(word) => word.run(&session).await,
-            Self::Anonymous(word) => word.run(&session).await,
+            Self::Anonymous(anonymous) => anonymous.run(&session).await,
             Self::Admin(word) => word.run(&session).await,
             Self::Idp(word) => word.run(&session).await,
             Self::Support(support) => support.word.run(&session).await,

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::admin::items;
 use crate::ask::Ask;
 use crate::error::Error;
 use crate::list::Depth;
@@ -14,9 +15,19 @@ use crate::place::{Place, Remote};
 use crate::server::Server;
 use crate::session::Session;
 
+/// Says what anybody may do.
+#[derive(Args)]
+pub(crate) struct Anonymous {
+    #[command(subcommand)]
+    word: Word,
+    /// For `links`: also of what is in folders.
+    #[arg(short, long, global = true)]
+    recursive: bool,
+}
+
 /// What is done about it.
 #[derive(Subcommand)]
-pub(crate) enum Word {
+enum Word {
     /// Let anybody do this with a bucket or folder, and nothing else.
     Set {
         /// What.
@@ -49,9 +60,6 @@ pub(crate) enum Word {
     },
     /// Print the URL of each object, for anybody who may fetch it.
     Links {
-        /// Also of what is in folders.
-        #[arg(short, long)]
-        recursive: bool,
         /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
         path: String,
     },
@@ -93,14 +101,24 @@ impl Permission {
     }
 }
 
-impl Word {
+impl Anonymous {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        match (self.recursive, self.word) {
+            (false, word) => word.run(session, Depth::Folder).await,
+            (true, word @ Word::Links { .. }) => word.run(session, Depth::Everything).await,
+            (true, _) => Err(Error::Usage("--recursive is for `links`".to_owned())),
+        }
+    }
+}
+
+impl Word {
+    async fn run(self, session: &Session, depth: Depth) -> Result<(), Error> {
         let (Self::Set { path, .. }
         | Self::SetJson { path, .. }
         | Self::Get { path }
         | Self::GetJson { path }
         | Self::List { path }
-        | Self::Links { path, .. }) = &self;
+        | Self::Links { path }) = &self;
         let (server, at) = session.in_bucket(path)?;
         let told = |operation: &str, permission: &str, line: String| {
             let record =
@@ -144,10 +162,7 @@ impl Word {
                 session.say.tell(record, line)
             }
             Self::List { .. } => list(session, &policy(&server, &at.bucket).await?, &at),
-            Self::Links {
-                recursive: true, ..
-            } => links(session, &server, &at, Depth::Everything).await,
-            Self::Links { .. } => links(session, &server, &at, Depth::Folder).await,
+            Self::Links { .. } => links(session, &server, &at, depth).await,
         }
     }
 }
@@ -239,6 +254,20 @@ fn is_only(value: &Value, wanted: &str) -> bool {
     }
 }
 
+/// One value, or a list that has it.
+fn has(value: &Value, wanted: &str) -> bool {
+    value == wanted || items(value).any(|one| one == wanted)
+}
+
+/// Takes a value out of a list that has others, too.
+fn leave_out(statement: &mut Value, path: &str, unwanted: &str) {
+    if let Some(Value::Array(values)) = statement.pointer_mut(path)
+        && values.iter().any(|value| value != unwanted)
+    {
+        values.retain(|value| value != unwanted);
+    }
+}
+
 fn is_for_anybody(statement: &Value) -> bool {
     let principal = &statement["Principal"];
     statement["Effect"] == "Allow" && (principal == "*" || is_only(&principal["AWS"], "*"))
@@ -258,6 +287,11 @@ fn with(mut policy: Value, of: &Remote, permission: Permission) -> Value {
     };
     let mut statements: Vec<Value> = policy["Statement"].as_array().cloned().unwrap_or_default();
     statements.retain(|statement| !ours(statement));
+    // `mc` joins the statements of folders that have the same permission.
+    for statement in statements.iter_mut().filter(|one| is_for_anybody(one)) {
+        leave_out(statement, "/Resource", &objects);
+        leave_out(statement, "/Condition/StringEquals/s3:prefix", &of.key);
+    }
     let allow = |actions: Vec<&str>, resource: &str| json!({ "Effect": "Allow", "Principal": { "AWS": ["*"] }, "Action": actions, "Resource": [resource] });
     let chosen = |always: &[&'static str],
                   reading: &[&'static str],
@@ -298,15 +332,11 @@ fn permission(policy: &Value, of: &Remote) -> Permission {
     let objects = objects(of);
     let statements = policy["Statement"].as_array().into_iter().flatten();
     let about =
-        |statement: &&Value| is_for_anybody(statement) && is_only(&statement["Resource"], &objects);
+        |statement: &&Value| is_for_anybody(statement) && has(&statement["Resource"], &objects);
     let (mut reads, mut writes) = (false, false);
     for statement in statements.filter(about) {
-        let allows = |wanted: &str| match &statement["Action"] {
-            Value::Array(actions) => actions
-                .iter()
-                .any(|action| action == wanted || action == "s3:*"),
-            action => action == wanted || action == "s3:*",
-        };
+        let allows =
+            |wanted| has(&statement["Action"], wanted) || has(&statement["Action"], "s3:*");
         reads |= allows("s3:GetObject");
         writes |= allows("s3:PutObject");
     }
