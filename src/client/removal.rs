@@ -1,5 +1,6 @@
 //! Removes objects, a thousand by one request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Method;
@@ -17,7 +18,8 @@ const BATCH_MAX: usize = 1000;
 pub(crate) struct Removed {
     pub(crate) object: Remote,
     pub(crate) version: Option<String>,
-    pub(crate) result: Result<(), Error>,
+    /// The version of the delete marker that was made, if one was.
+    pub(crate) result: Result<Option<String>, Error>,
 }
 
 /// Objects of one bucket that are to be removed.
@@ -60,7 +62,6 @@ impl Removal {
             return Ok(Vec::new());
         }
         let mut document = Document::new("Delete");
-        document.text("Quiet", "true");
         for (key, version) in &batch {
             document.within("Object", |document| {
                 document.text("Key", key);
@@ -78,10 +79,22 @@ impl Removal {
             let mut of_it = errors.filter(|error| text(error, "Key") == key);
             of_it.find(|error| text(error, "VersionId") == version.unwrap_or_default())
         };
+        let deleted = answer
+            .children
+            .iter()
+            .filter(|child| child.name == "Deleted");
+        let markers: BTreeMap<&str, &str> = deleted
+            .map(|one| (text(one, "Key"), text(one, "DeleteMarkerVersionId")))
+            .collect();
         let removed = batch.into_iter().map(|(key, version)| {
             let object = self.bucket.join(&key);
             let result = match failed(&key, version.as_deref()) {
-                None => Ok(()),
+                None => {
+                    let marker = markers
+                        .get(key.as_str())
+                        .filter(|id| version.is_none() && !id.is_empty());
+                    Ok(marker.map(|id| (*id).to_owned()))
+                }
                 Some(error) => Err(Error::Refused(Box::new(Refusal {
                     what: object.to_string(),
                     code: text(error, "Code").to_owned(),

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use clap::Args;
 use http::Method;
 use serde_json::json;
+use types::Timestamp;
 
 use crate::ask::Ask;
 use crate::buckets;
-use crate::commands::Age;
+use crate::commands::{Age, moment};
 use crate::error::Error;
 use crate::flow::Object;
 use crate::list::{Depth, Found, Of, Pages};
@@ -33,6 +34,9 @@ pub(crate) struct Rm {
     /// All versions. Needs --force.
     #[arg(long)]
     versions: bool,
+    /// Of these, only those that were made by then: so long ago, such as 7d, or at a time of UTC.
+    #[arg(long, value_name = "TIME", requires = "versions", value_parser = |text: &str| moment(text, now()))]
+    rewind: Option<Timestamp>,
     /// Only versions that are not the current one. Needs --force.
     #[arg(long)]
     non_current: bool,
@@ -136,17 +140,25 @@ impl Rm {
         if !self.age.fits(found.modified, now()) {
             return Ok(());
         }
-        if !self.dry_run {
-            let mut ask = Ask::new(Method::DELETE, &at.bucket, &at.key);
-            if let Some(version) = &self.version_id {
-                ask = ask.query("versionId", version);
-            }
-            server.ask(&ask).await?;
+        let version = self.version_id.as_deref();
+        if self.dry_run {
+            return foretell(session, at, version, found.modified);
         }
-        self.tell(session, at, self.version_id.as_deref())
+        let mut ask = Ask::new(Method::DELETE, &at.bucket, &at.key);
+        if let Some(version) = version {
+            ask = ask.query("versionId", version);
+        }
+        let reply = server.ask(&ask).await?;
+        let is_marked = version.is_none() && reply.header("x-amz-delete-marker") == "true";
+        tell(
+            session,
+            at,
+            version,
+            is_marked.then(|| reply.header("x-amz-version-id")),
+        )
     }
 
-    /// Removes one key and all below it, or all below a folder.
+    /// Removes all of one key, and with --recursive all below it.
     async fn remove_all(
         &self,
         session: &Session,
@@ -155,7 +167,7 @@ impl Rm {
         failed: &mut usize,
     ) -> Result<(), Error> {
         let of = match (self.versions || self.non_current, self.incomplete) {
-            (true, _) => Of::Versions,
+            (true, _) => self.rewind.map_or(Of::Versions, Of::VersionsUntil),
             (false, true) => Of::Uploads,
             (false, false) => Of::Objects,
         };
@@ -164,11 +176,10 @@ impl Rm {
         let mut pages = Pages::with_prefix(Arc::clone(server), at, of, Depth::Everything);
         let mut removal = Removal::new(Arc::clone(server), at);
         while let Some(found) = pages.next().await? {
-            // `a` means `a` and `a/b`, and not `ab`.
-            let below = found
-                .name
-                .strip_prefix(&last)
-                .is_some_and(|rest| last.is_empty() || rest.is_empty() || rest.starts_with('/'));
+            // `a` means `a`, with --recursive also `a/b`, and never `ab`.
+            let below = found.name.strip_prefix(&last).is_some_and(|rest| {
+                rest.is_empty() || self.recursive && (last.is_empty() || rest.starts_with('/'))
+            });
             let current = found
                 .version
                 .as_ref()
@@ -179,12 +190,17 @@ impl Rm {
             let key = format!("{folder}{}", found.name);
             let version = found.version.map(|version| version.id);
             if self.dry_run {
-                self.tell(session, &Remote { key, ..at.clone() }, version.as_deref())?;
+                foretell(
+                    session,
+                    &Remote { key, ..at.clone() },
+                    version.as_deref(),
+                    found.modified,
+                )?;
             } else if of == Of::Uploads {
                 server
                     .ask(&Ask::new(Method::DELETE, &at.bucket, &key).query("uploadId", &found.etag))
                     .await?;
-                self.tell(session, &Remote { key, ..at.clone() }, None)?;
+                tell(session, &Remote { key, ..at.clone() }, None, None)?;
             } else {
                 let removed = removal.add(key, version).await?;
                 self.tell_all(session, removed, failed)?;
@@ -207,7 +223,7 @@ impl Rm {
         } in removed
         {
             match result {
-                Ok(()) => self.tell(session, &object, version.as_deref())?,
+                Ok(marker) => tell(session, &object, version.as_deref(), marker.as_deref())?,
                 Err(error) => {
                     session.say.failure(&session.program, &error);
                     *failed += 1;
@@ -216,18 +232,44 @@ impl Rm {
         }
         Ok(())
     }
+}
 
-    fn tell(&self, session: &Session, object: &Remote, version: Option<&str>) -> Result<(), Error> {
-        let record = json!({ "key": object.to_string(), "versionID": version.unwrap_or_default(), "dryRun": self.dry_run });
-        let of = version
-            .map(|version| format!(" (versionId={version})"))
-            .unwrap_or_default();
-        let done = if self.dry_run {
-            "Would remove"
-        } else {
-            "Removed"
-        };
-        session.say.tell(record, format!("{done} `{object}`{of}."))
+/// Tells that an object or a version is gone, or that a delete marker hides it.
+fn tell(
+    session: &Session,
+    object: &Remote,
+    version: Option<&str>,
+    marker: Option<&str>,
+) -> Result<(), Error> {
+    let (done, version) = match marker {
+        Some(_) => ("Created delete marker", marker),
+        None => ("Removed", version),
+    };
+    let record = json!({
+        "key": object.to_string(), "versionID": version.unwrap_or_default(), "deleteMarker": marker.is_some(), "modTime": null, "dryRun": false,
+    });
+    session.say.tell(record, line(done, object, version))
+}
+
+/// Tells that one would be.
+fn foretell(
+    session: &Session,
+    object: &Remote,
+    version: Option<&str>,
+    modified: Timestamp,
+) -> Result<(), Error> {
+    let record = json!({
+        "key": object.to_string(), "versionID": version.unwrap_or_default(), "deleteMarker": false, "modTime": s3wire::iso8601(modified), "dryRun": true,
+    });
+    session
+        .say
+        .tell(record, line("Would remove", object, version))
+}
+
+fn line(done: &str, object: &Remote, version: Option<&str>) -> String {
+    match version {
+        Some(version) => format!("{done} `{object}` (versionId={version})."),
+        None => format!("{done} `{object}`."),
     }
 }
 
@@ -244,11 +286,15 @@ pub(crate) async fn empty(server: &Arc<Server>, bucket: &Remote) -> Result<(), E
             }
             None => {
                 let removed = removal.flush().await?;
-                removed.into_iter().try_for_each(|removed| removed.result)?;
+                removed
+                    .into_iter()
+                    .try_for_each(|removed| removed.result.map(drop))?;
                 break;
             }
         };
-        removed.into_iter().try_for_each(|removed| removed.result)?;
+        removed
+            .into_iter()
+            .try_for_each(|removed| removed.result.map(drop))?;
     }
     let mut uploads = Pages::below(Arc::clone(server), bucket, Of::Uploads, Depth::Everything);
     while let Some(upload) = uploads.next().await? {
