@@ -34,7 +34,7 @@ pub(crate) struct Ready {
 impl Ready {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let alias = session.remote(&self.alias)?.alias;
-        let server = session.server(&alias)?;
+        let server = unsigned(session, &alias, &session.server(&alias)?.url())?;
         let path = match self.cluster_read {
             true => "minio/health/cluster/read",
             false => "minio/health/cluster",
@@ -90,6 +90,9 @@ pub(crate) struct Ping {
     /// Ask each node by its own address. It takes the right to `admin info`.
     #[arg(short = 'a', long)]
     distributed: bool,
+    /// Ask only the node that `admin info` calls so.
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Option<String>,
     /// How many seconds to wait in between.
     #[arg(short, long, value_name = "SECONDS", default_value_t = 1)]
     interval: u64,
@@ -103,7 +106,7 @@ impl Ping {
             join_all(nodes.iter_mut().map(Pinged::ask)).await;
             let (records, lines): (Vec<Value>, Vec<String>) =
                 nodes.iter().map(Pinged::last).unzip();
-            let record = json!({ "counter": number.to_string(), "servers": records });
+            let record = json!({ "counter": format!("{number:3}"), "servers": records });
             session.say.tell(record, lines.join("\n"))?;
             let is_given_up = |most| nodes.iter().any(|node| node.failed >= most);
             if self.is_content(&nodes)
@@ -134,23 +137,37 @@ impl Ping {
     async fn servers(&self, session: &Session) -> Result<Vec<Arc<Server>>, Error> {
         let name = session.remote(&self.alias)?.alias;
         let server = session.server(&name)?;
-        if !self.distributed {
-            return Ok(vec![server]);
+        if !self.distributed && self.node.is_none() {
+            return Ok(vec![unsigned(session, &name, &server.url())?]);
         }
         let info: Value = Admin::new(&server, Method::GET, "info").read().await?;
+        let is_wanted = |node: &&Value| {
+            self.node
+                .as_ref()
+                .is_none_or(|name| node["endpoint"] == name.as_str())
+        };
+        let wanted: Vec<&Value> = items(&info["servers"]).filter(is_wanted).collect();
+        if let (Some(node), true) = (&self.node, wanted.is_empty()) {
+            return Err(Error::Usage(format!(
+                "`{node}` is no node: `admin info {name}` shows those that there are"
+            )));
+        }
         // A node that is alone knows where it listens, which need not be where it is reached.
         if items(&info["servers"]).count() <= 1 {
-            return Ok(vec![server]);
+            return Ok(vec![unsigned(session, &name, &server.url())?]);
         }
         let scheme = if server.is_secure() { "https" } else { "http" };
         let node = |node| {
             let url = format!("{scheme}://{}", field(node, "endpoint"));
-            session
-                .probe(&name, &Alias::new(&url, "", ""))
-                .map(Arc::new)
+            unsigned(session, &name, &url)
         };
-        items(&info["servers"]).map(node).collect()
+        wanted.into_iter().map(node).collect()
     }
+}
+
+/// A server as anybody sees it: older releases of MinIO refuse a probe that is signed.
+fn unsigned(session: &Session, name: &str, url: &str) -> Result<Arc<Server>, Error> {
+    session.probe(name, &Alias::new(url, "", "")).map(Arc::new)
 }
 
 /// A node, and how it has answered so far.
