@@ -44,6 +44,14 @@ impl Place {
         }
     }
 
+    /// The same, written as a folder.
+    pub(crate) fn as_folder(&self) -> Self {
+        match self {
+            Self::Remote(remote) => Self::Remote(remote.join("")),
+            Self::Local(path) => Self::Local(path.join("")),
+        }
+    }
+
     /// Something below it. Fails for a key that would be a file elsewhere: whoever fills a bucket chooses its keys.
     pub(crate) fn join(&self, name: &str) -> Result<Self, Error> {
         match self {

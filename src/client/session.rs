@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -79,6 +79,26 @@ impl Session {
         let mut server = Server::new(name, alias, self.trust, &authorities, self.debug)?;
         server.transit = self.transit.clone();
         Ok(server)
+    }
+
+    /// What `mc` calls a place in its fields: a whole path, or a URL that is not encoded.
+    pub(crate) fn url(&self, place: &Place) -> Result<String, Error> {
+        let at = match place {
+            Place::Local(path) => {
+                return Ok(absolute(path)
+                    .map_err(Error::file(path))?
+                    .display()
+                    .to_string());
+            }
+            Place::Remote(at) => at,
+        };
+        let slash = if at.bucket.is_empty() { "" } else { "/" };
+        Ok(format!(
+            "{}/{}{slash}{}",
+            self.server(&at.alias)?.url(),
+            at.bucket,
+            at.key
+        ))
     }
 
     /// What is there. A name with a slash at its end is a folder, whether there is anything in it or not.

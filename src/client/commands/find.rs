@@ -8,7 +8,7 @@ use regex_lite::Regex;
 use serde_json::json;
 
 use crate::commands::ls::Ls;
-use crate::commands::{Age, History};
+use crate::commands::{Age, History, When};
 use crate::compare::matches;
 use crate::error::Error;
 use crate::flow::Object;
@@ -279,7 +279,7 @@ impl Du {
                         .map(|(at, _)| &found.name[..at]);
                     for folder in std::iter::once("").chain(folders.take(depth)) {
                         let sum = sums.entry(folder.to_owned()).or_default();
-                        *sum = (sum.0 + found.size, sum.1 + 1);
+                        *sum = (sum.0 + found.size, sum.1 + u64::from(!found.is_marker()));
                     }
                 }
                 self.tell(session, &top, &sums)?;
@@ -327,6 +327,8 @@ pub(crate) struct Tree {
     /// No deeper than this.
     #[arg(short, long, value_name = "FOLDERS", default_value_t = usize::MAX, hide_default_value = true)]
     depth: usize,
+    #[command(flatten)]
+    when: When,
     /// ALIAS/BUCKET/FOLDER, or a directory.
     #[arg(value_name = "PATH")]
     folder: String,
@@ -335,7 +337,7 @@ pub(crate) struct Tree {
 impl Tree {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         if session.say.json {
-            return Ls::below(self.folder).run(session).await;
+            return Ls::below(self.folder, self.when).run(session).await;
         }
         let top = session.place(&self.folder);
         let line = session.say.strong(&top);
@@ -347,7 +349,7 @@ impl Tree {
                 continue;
             }
             let mut entries = Vec::new();
-            let mut list = session.list(&place, Depth::Folder)?;
+            let mut list = session.list_of(&place, self.when.of(), Depth::Folder)?;
             while let Some(found) = list.next().await? {
                 if found.kind == Kind::Folder || self.files {
                     entries.push(found);

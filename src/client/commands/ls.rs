@@ -1,16 +1,14 @@
 //! `ls`: what there is.
 
-use std::sync::Arc;
-
 use clap::Args;
 use serde_json::json;
 use types::Timestamp;
 
 use crate::buckets;
-use crate::commands::History;
+use crate::commands::{History, When};
 use crate::error::Error;
-use crate::list::{Depth, Found, Kind, Of, Pages};
-use crate::place::{Place, Remote, last_name};
+use crate::list::{Depth, Found, Kind, List, Of, Pages};
+use crate::place::{Place, last_name};
 use crate::say::{size, time};
 use crate::session::{Session, Thing};
 
@@ -25,10 +23,13 @@ pub(crate) struct Ls {
     /// Uploads that nobody has ended.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "rewind"])]
     incomplete: bool,
+    /// Only objects of this storage class.
+    #[arg(long, alias = "sc", value_name = "CLASS")]
+    storage_class: Option<String>,
     /// Say last how much it is.
     #[arg(long)]
     summarize: bool,
-    /// ALIAS, ALIAS/BUCKET/FOLDER, or a directory.
+    /// ALIAS, ALIAS/BUCKET/FOLDER, how keys begin, or a directory.
     #[arg(value_name = "PATH", default_value = ".")]
     paths: Vec<String>,
 }
@@ -42,9 +43,13 @@ struct Total {
 
 impl Ls {
     /// All that is below a path.
-    pub(crate) fn below(path: String) -> Self {
+    pub(crate) fn below(path: String, when: When) -> Self {
         Self {
             recursive: true,
+            history: History {
+                versions: false,
+                when,
+            },
             paths: vec![path],
             ..Self::default()
         }
@@ -53,16 +58,7 @@ impl Ls {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let mut total = Total::default();
         for path in &self.paths {
-            let place = session.place(path);
-            match &place {
-                Place::Remote(remote) if remote.bucket.is_empty() => {
-                    self.buckets(session, remote, &mut total).await?
-                }
-                Place::Remote(remote) if self.history.versions || self.incomplete => {
-                    self.all_of(session, remote, &mut total).await?;
-                }
-                _ => self.things(session, &place, "", &mut total).await?,
-            }
+            self.path(session, &session.place(path), &mut total).await?;
         }
         if !self.summarize {
             return Ok(());
@@ -83,114 +79,110 @@ impl Ls {
         }
     }
 
-    async fn buckets(
-        &self,
-        session: &Session,
-        at: &Remote,
-        total: &mut Total,
-    ) -> Result<(), Error> {
-        let server = session.server(&at.alias)?;
-        for (name, created) in buckets::all(&server).await? {
-            if self.recursive {
-                let bucket = Place::Remote(at.join(&name));
-                self.things(session, &bucket, &format!("{name}/"), total)
-                    .await?;
-                continue;
-            }
-            let found = Found {
-                name: format!("{name}/"),
-                kind: Kind::Folder,
-                modified: created,
-                ..Found::default()
-            };
-            tell(session, &found, "", &server.url_of(&name, ""), 1)?;
-        }
-        Ok(())
-    }
-
-    async fn things(
-        &self,
-        session: &Session,
-        place: &Place,
-        before: &str,
-        total: &mut Total,
-    ) -> Result<(), Error> {
-        let of = self.history.when.of();
-        let file = match session.look_for_one(place, None, of).await? {
-            Thing::File(_, found) => Some(found),
-            Thing::Object(object) => Some(object.found),
-            Thing::Folder => None,
-        };
-        if let Some(mut found) = file {
-            found.name = last_name(&found.name).to_owned();
-            return tell_at(session, &found, before, place, total);
-        }
-        let mut list = session.list_of(place, of, self.depth())?;
-        while let Some(found) = list.next().await? {
-            tell_at(session, &found, before, &place.join(&found.name)?, total)?;
-        }
-        Ok(())
-    }
-
-    /// Versions or open uploads, of one key or of all below it.
-    async fn all_of(&self, session: &Session, at: &Remote, total: &mut Total) -> Result<(), Error> {
-        let server = session.server(&at.alias)?;
-        let of = match self.incomplete {
+    fn of(&self) -> Of {
+        match self.incomplete {
             true => Of::Uploads,
             false => self.history.of(),
-        };
-        let mut pages = match at.key.is_empty() || at.key.ends_with('/') {
-            true => Pages::below(Arc::clone(&server), at, of, self.depth()),
-            false => Pages::with_prefix(Arc::clone(&server), at, of, self.depth()),
-        };
-        let folder = at.key.rfind('/').map_or("", |slash| &at.key[..=slash]);
-        // The versions of one key, which are numbered from the oldest on, and come from the newest on.
-        let mut same: Vec<Found> = Vec::new();
-        loop {
-            let next = pages.next().await?;
-            if same
-                .first()
-                .is_some_and(|first| next.as_ref().is_none_or(|next| next.name != first.name))
-            {
-                let count = same.len();
-                for (at_end, found) in same.drain(..).enumerate() {
-                    total.count += 1;
-                    total.size += found.size;
-                    let url = server.url_of(&at.bucket, &format!("{folder}{}", found.name));
-                    tell(session, &found, "", &url, count - at_end)?;
-                }
-            }
-            match next {
-                Some(found) => same.push(found),
-                None => return Ok(()),
-            }
         }
     }
-}
 
-fn tell_at(
-    session: &Session,
-    found: &Found,
-    before: &str,
-    at: &Place,
-    total: &mut Total,
-) -> Result<(), Error> {
-    if found.kind == Kind::File {
-        total.count += 1;
-        total.size += found.size;
+    async fn path(&self, session: &Session, place: &Place, total: &mut Total) -> Result<(), Error> {
+        let (url, folder) = (session.url(place)?, session.url(&place.as_folder())?);
+        if let Place::Remote(at) = place
+            && at.bucket.is_empty()
+        {
+            for (name, modified) in buckets::all(&*session.server(&at.alias)?).await? {
+                let name = format!("{name}/");
+                if self.recursive {
+                    let list = session.list_of(&place.join(&name)?, self.of(), self.depth())?;
+                    self.all(session, list, (&folder, &name), total).await?;
+                } else {
+                    let found = Found {
+                        name,
+                        kind: Kind::Folder,
+                        modified,
+                        ..Found::default()
+                    };
+                    tell(session, &found, "", &folder, 1)?;
+                }
+            }
+            return Ok(());
+        }
+        let mut found = match (self.look(session, place).await?, place) {
+            (Some(Thing::File(_, found)), _) => found,
+            (Some(Thing::Object(object)), _) => object.found,
+            (None, Place::Remote(at)) => {
+                let pages =
+                    Pages::with_prefix(session.server(&at.alias)?, at, self.of(), self.depth());
+                return self
+                    .all(session, List::Remote(pages), (&url, ""), total)
+                    .await;
+            }
+            _ => {
+                let list = session.list_of(place, self.of(), self.depth())?;
+                return self.all(session, list, (&folder, ""), total).await;
+            }
+        };
+        found.name = last_name(&found.name).to_owned();
+        self.versions(session, &[found], (&url, ""), total)
     }
-    let url = match at {
-        Place::Remote(remote) => session
-            .server(&remote.alias)?
-            .url_of(&remote.bucket, &remote.key),
-        Place::Local(path) => path.display().to_string(),
-    };
-    // Which of its versions it is would take a list of all of them to say.
-    let found = Found {
-        version: None,
-        ..found.clone()
-    };
-    tell(session, &found, before, &url, 1)
+
+    /// What a path names; `None` if it is taken for how keys begin.
+    async fn look(&self, session: &Session, place: &Place) -> Result<Option<Thing>, Error> {
+        let is_remote = matches!(place, Place::Remote(_));
+        match session.look_for_one(place, None, self.of()).await {
+            Ok(Thing::Object(_)) if self.history.versions || self.incomplete => Ok(None),
+            // The second says that there is no such version.
+            Err(error) if is_remote && (error.is_absent() || matches!(error, Error::Usage(_))) => {
+                Ok(None)
+            }
+            thing => thing.map(Some),
+        }
+    }
+
+    /// Tells a list. `at` is the URL of what is listed, and what stands before each name.
+    async fn all(
+        &self,
+        session: &Session,
+        mut list: List,
+        at: (&str, &str),
+        total: &mut Total,
+    ) -> Result<(), Error> {
+        let mut same: Vec<Found> = Vec::new();
+        while let Some(found) = list.next().await? {
+            if same.first().is_some_and(|first| first.name != found.name) {
+                self.versions(session, &same, at, total)?;
+                same.clear();
+            }
+            same.push(found);
+        }
+        self.versions(session, &same, at, total)
+    }
+
+    /// Tells the versions of one key, which come from the newest on, and are numbered from the oldest on.
+    fn versions(
+        &self,
+        session: &Session,
+        same: &[Found],
+        (url, before): (&str, &str),
+        total: &mut Total,
+    ) -> Result<(), Error> {
+        for (newer, found) in same.iter().enumerate() {
+            if found.kind == Kind::File {
+                if self
+                    .storage_class
+                    .as_ref()
+                    .is_some_and(|class| *class != found.class)
+                {
+                    continue;
+                }
+                total.count += 1;
+                total.size += found.size;
+            }
+            tell(session, found, before, url, same.len() - newer)?;
+        }
+        Ok(())
+    }
 }
 
 /// Tells one entry, with the number of its version.

@@ -124,6 +124,12 @@ impl Word {
             Some(version) => format!("{at} ({version})"),
             None => at.to_string(),
         };
+        let url = session.url(&Place::Remote(at.clone()))?;
+        let url = if at.key.is_empty() {
+            url.trim_end_matches('/')
+        } else {
+            &url
+        };
         let line = match self {
             Self::Set { tags, .. } => {
                 let tags = tags::parse(tags, tags::kind(at))?;
@@ -149,12 +155,13 @@ impl Word {
                         .iter()
                         .map(|(name, value)| format!("{name} : {value}")),
                 );
-                let record = json!({ "url": server.url_of(&at.bucket, &at.key), "tagset": set, "versionID": version });
+                let record =
+                    json!({ "url": url, "tagset": set, "versionID": version.unwrap_or_default() });
                 return session.say.tell(record, lines.join("\n"));
             }
         };
         session.say.tell(
-            json!({ "name": at.to_string(), "versionID": version.unwrap_or_default() }),
+            json!({ "name": url, "versionID": version.unwrap_or_default() }),
             line,
         )
     }
