@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -12,7 +13,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use indicatif::{ProgressBar, ProgressStyle};
 use s3wire::ChecksumAlgorithm;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -51,6 +52,8 @@ pub(crate) struct Manner {
     /// Whether no object is made in parts.
     pub(crate) whole: bool,
     pub(crate) parts: Parts,
+    /// How many things are copied at the same time, if somebody said.
+    pub(crate) at_once: Option<NonZeroUsize>,
     /// Whether only the total is told.
     pub(crate) summary: bool,
     /// The sum that was asked for.
@@ -126,7 +129,12 @@ impl Copies {
 
     /// Begins a copy as soon as there is room for it.
     pub(crate) async fn add(&mut self, from: Thing, to: Place) {
-        while self.running.len() >= AT_ONCE {
+        let at_once = self
+            .copier
+            .manner
+            .at_once
+            .map_or(AT_ONCE, NonZeroUsize::get);
+        while self.running.len() >= at_once {
             self.running.join_next().await;
         }
         let copier = Arc::clone(&self.copier);
@@ -149,30 +157,47 @@ impl Copies {
         self.copier.fail(error);
     }
 
+    /// How many were begun, and how large they are.
+    pub(crate) fn so_far(&self) -> (usize, u64) {
+        (
+            self.copier.count.load(Relaxed),
+            self.copier.total.load(Relaxed),
+        )
+    }
+
     /// Waits for all of them. Fails if one did.
     pub(crate) async fn finish(mut self) -> Result<(), Error> {
         while self.running.join_next().await.is_some() {}
         let copier = self.copier;
         copier.meter.finish_and_clear();
         let (total, done) = (copier.total.load(Relaxed), copier.done.load(Relaxed));
-        let millis = copier.began.elapsed().as_millis().max(1);
-        let speed = u64::try_from(u128::from(done) * 1000 / millis).unwrap_or(u64::MAX);
+        let nanos = copier.began.elapsed().as_nanos().max(1);
+        let speed = u64::try_from(u128::from(done) * 1_000_000_000 / nanos).unwrap_or(u64::MAX);
         let record =
-            json!({ "total": total, "transferred": done, "duration": millis, "speed": speed });
+            json!({ "total": total, "transferred": done, "duration": nanos, "speed": speed });
         let line = format!(
             "Total: {}, Transferred: {}, Speed: {}/s",
             size(total),
             size(done),
             size(speed)
         );
-        if copier.count.load(Relaxed) > 0 || copier.manner.summary {
+        let failed = copier.failed.load(Relaxed);
+        let is_awaited = copier.manner.summary || copier.session.say.json && failed == 0;
+        if copier.count.load(Relaxed) > 0 || is_awaited {
             copier.session.say.tell(record, line)?;
         }
-        match copier.failed.load(Relaxed) {
+        match failed {
             0 => Ok(()),
             failed => Err(Error::Incomplete(failed)),
         }
     }
+}
+
+/// A copy in the fields of `mc`, with how many there are so far and how large. A removal has no source.
+pub(crate) fn record(from: &str, to: &Place, len: u64, (count, total): (usize, u64)) -> Value {
+    json!({
+        "source": from, "target": to.to_string(), "size": len, "totalCount": count, "totalSize": total, "eventTime": "", "eventType": "",
+    })
 }
 
 fn style() -> ProgressStyle {
@@ -224,9 +249,11 @@ impl Copier {
         }
         self.done.fetch_add(len, Relaxed);
         let (total, count) = (self.total.load(Relaxed), self.count.load(Relaxed));
-        let record = json!({
-            "source": source.to_string(), "target": to.to_string(), "size": len, "totalCount": count, "totalSize": total,
-        });
+        let from = match &source {
+            Place::Local(_) => self.session.url(&source)?,
+            Place::Remote(remote) => remote.to_string(),
+        };
+        let record = record(&from, to, len, (count, total));
         match self.session.say.shows_progress() || self.manner.summary {
             true => Ok(()),
             false => self

@@ -108,6 +108,9 @@ pub(crate) struct How {
     /// Make each object by one request. All of it is in memory then, up to 5GiB.
     #[arg(long)]
     disable_multipart: bool,
+    /// How many things are copied at the same time; 16 is the rule.
+    #[arg(long, value_name = "COPIES")]
+    max_workers: Option<NonZeroUsize>,
 }
 
 impl How {
@@ -115,6 +118,7 @@ impl How {
         Ok(Manner {
             preserves: self.preserve,
             whole: self.disable_multipart,
+            at_once: self.max_workers,
             ..self.kept.manner()?
         })
     }

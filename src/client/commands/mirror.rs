@@ -13,7 +13,7 @@ use crate::buckets;
 use crate::commands::Age;
 use crate::commands::cp::How;
 use crate::compare::{Both, differs, matches};
-use crate::copy::{Copies, Manner};
+use crate::copy::{Copies, Manner, record};
 use crate::error::Error;
 use crate::list::{Depth, Found, List};
 use crate::place::Place;
@@ -164,7 +164,8 @@ impl Mirror {
             };
             if self.dry_run {
                 let from = source.join(&found.name)?;
-                let record = json!({ "source": from.to_string(), "target": to.to_string(), "size": found.size, "dryRun": true });
+                let mut record = record(&from.to_string(), &to, found.size, copies.so_far());
+                record["dryRun"] = true.into();
                 session
                     .say
                     .tell(record, format!("Would copy `{from}` -> `{to}`"))?;
@@ -172,7 +173,7 @@ impl Mirror {
             }
             copies.add(session.listed(source, found)?, to).await;
         }
-        self.remove_all(session, target, extra).await
+        self.remove_all(session, copies, target, extra).await
     }
 
     fn leaves_out(&self, found: &Found) -> bool {
@@ -210,6 +211,7 @@ impl Mirror {
     async fn remove_all(
         &self,
         session: &Session,
+        copies: &Copies,
         target: &Place,
         extra: Vec<String>,
     ) -> Result<(), Error> {
@@ -220,7 +222,8 @@ impl Mirror {
             } else {
                 "Removed"
             };
-            let record = json!({ "key": at.to_string(), "dryRun": self.dry_run });
+            let mut record = record("", &at, 0, copies.so_far());
+            record["dryRun"] = self.dry_run.into();
             session.say.tell(record, format!("{done} `{at}`."))
         };
         let remote = match target {
@@ -281,18 +284,29 @@ impl Diff {
         let list = |place| session.list(place, Depth::Everything);
         let mut both = Both::new(list(&first)?, Some(list(&second)?));
         loop {
-            let (sign, word, name) = match both.next().await? {
+            // The numbers are those of `mc`.
+            let (sign, number, name) = match both.next().await? {
                 (None, None) => return Ok(()),
-                (Some(found), None) => ("<", "only-in-first", found.name),
-                (None, Some(found)) => (">", "only-in-second", found.name),
-                (Some(one), Some(other)) if one.size != other.size => ("!", "size", one.name),
+                (Some(found), None) => ("<", 5, found.name),
+                (None, Some(found)) => (">", 6, found.name),
+                (Some(one), Some(other)) if one.size != other.size => ("!", 2, one.name),
                 _ => continue,
             };
             let (one, other) = (first.join(&name)?, second.join(&name)?);
             let shown = if sign == ">" { &other } else { &one };
             let line = format!("{sign} {shown}");
+            let one = if sign == ">" {
+                String::new()
+            } else {
+                session.url(&one)?
+            };
+            let other = if sign == "<" {
+                String::new()
+            } else {
+                session.url(&other)?
+            };
             session.say.tell(
-                json!({ "first": one.to_string(), "second": other.to_string(), "diff": word }),
+                json!({ "first": one, "second": other, "diff": number }),
                 line,
             )?;
         }
