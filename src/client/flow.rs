@@ -50,6 +50,17 @@ impl Flow {
         Ok(Some(bytes))
     }
 
+    /// The same bytes, whose lengths are added to a meter.
+    pub(crate) fn counted(self, meter: ProgressBar) -> Self {
+        let pieces = self
+            .pieces
+            .inspect_ok(move |piece| meter.inc(piece.len() as u64));
+        Self {
+            pieces: pieces.boxed(),
+            ..self
+        }
+    }
+
     /// The same bytes in pieces of this length, but for the last one.
     pub(crate) fn in_pieces_of(self, len: u64) -> Self {
         let len = usize::try_from(len).unwrap_or(usize::MAX);
@@ -187,7 +198,18 @@ impl Object {
             found: Found::default(),
             head: None,
         };
-        let head = object.server.ask(&object.ask(Method::HEAD)).await?;
+        let head = match object.server.ask(&object.ask(Method::HEAD)).await {
+            // An answer to HEAD has no body to say whether it is for the keys or for a policy.
+            Err(error) if error.code() == "Forbidden" => {
+                let first = HeaderValue::from_static("bytes=0-0");
+                let why = object
+                    .server
+                    .ask(&object.ask(Method::GET).header("range", first))
+                    .await;
+                return Err(why.err().unwrap_or(error));
+            }
+            head => head?,
+        };
         object.found = Found::of_head(&object.remote.key, &head);
         object.head = Some(Arc::new(head));
         Ok(object)
@@ -268,6 +290,14 @@ impl Object {
             pieces: ahead(start..len, read),
             check,
         })
+    }
+
+    /// One of the parts in which it was made, by one request.
+    pub(crate) async fn part(&self, number: u32) -> Result<Bytes, Error> {
+        let ask = self
+            .ask(Method::GET)
+            .query("partNumber", &number.to_string());
+        Ok(self.server.ask(&ask).await?.body)
     }
 
     /// All of a small one, by one request.

@@ -161,17 +161,23 @@ impl Server {
         region
     }
 
+    /// The region of a bucket, which must be there.
+    pub(crate) async fn find_region(&self, bucket: &str) -> Result<String, Error> {
+        let said = match self.ask(&Ask::new(Method::HEAD, bucket, "")).await {
+            Err(error) if error.code() == "Forbidden" => String::new(),
+            head => head?.header("x-amz-bucket-region").to_owned(),
+        };
+        Ok(if said.is_empty() {
+            self.region(bucket)
+        } else {
+            said
+        })
+    }
+
     /// A link for whoever has it, for this long. `query` has more parameters, encoded.
     pub(crate) async fn link(&self, ask: &Ask, lifetime: Duration) -> Result<String, Error> {
         // A signature for another region would be found out only by whoever follows the link.
-        self.ask(&Ask::new(Method::HEAD, &ask.bucket, ""))
-            .await
-            .map(drop)
-            .or_else(|error| match error.code() {
-                "Forbidden" => Ok(()),
-                _ => Err(error),
-            })?;
-        let region = self.region(&ask.bucket);
+        let region = self.find_region(&ask.bucket).await?;
         let (authority, path) = self.address(ask, &region);
         let ask = match self.token.as_ref().and_then(|token| token.to_str().ok()) {
             Some(token) => ask.clone().query("X-Amz-Security-Token", token),

@@ -5,11 +5,12 @@ use std::iter::once;
 
 use clap::Args;
 use http::{HeaderMap, Method};
-use s3wire::{Encryption, parse_encryption};
+use indicatif::ProgressBar;
+use s3wire::{Element, Encryption, parse_encryption};
 use serde_json::{Map, Value, json};
 
 use crate::admin::Admin;
-use crate::ask::{Ask, Reply};
+use crate::ask::{Ask, Reply, text};
 use crate::ciphers::Opening;
 use crate::commands::cp::{Kept, Split};
 use crate::commands::{History, When, anonymous, version};
@@ -32,6 +33,9 @@ pub(crate) struct Cat {
     /// Only so many bytes, the last ones.
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
+    /// Only this one of the parts in which it was made. All of it is in memory.
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
+    part_number: Option<u32>,
     /// This version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
@@ -47,6 +51,19 @@ pub(crate) struct Cat {
 impl Cat {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         for path in &self.paths {
+            if let Some(number) = self.part_number {
+                let (place, version) = (session.place(path), self.version_id.as_deref());
+                let Thing::Object(object) = session
+                    .look_for_one(&place, version, self.when.of())
+                    .await?
+                else {
+                    return Err(Error::Usage(format!(
+                        "`{path}` is no object, and has no parts"
+                    )));
+                };
+                stdout().write_all(&object.part(number).await?)?;
+                continue;
+            }
             let start = |len: u64| {
                 self.tail
                     .map_or(self.offset, |tail| len.saturating_sub(tail))
@@ -148,7 +165,15 @@ impl Pipe {
         }
         let mut upload = self.kept.manner()?.upload(session, &to, HeaderMap::new())?;
         upload.parts = self.split.parts();
-        upload.run(Flow::of_input(), None).await
+        let meter = ProgressBar::hidden();
+        upload
+            .run(Flow::of_input().counted(meter.clone()), None)
+            .await?;
+        let len = meter.position();
+        session.say.tell(
+            json!({ "target": self.path, "size": len }),
+            format!("{len} bytes -> `{to}`"),
+        )
     }
 }
 
@@ -163,6 +188,12 @@ pub(crate) struct Stat {
     version_id: Option<String>,
     #[command(flatten)]
     history: History,
+    /// Of all buckets of a server, say as much as of one.
+    #[arg(short, long)]
+    verbose: bool,
+    /// Ask for no list: what is no object is not there.
+    #[arg(long, conflicts_with_all = ["recursive", "versions", "rewind"])]
+    no_list: bool,
     #[command(flatten)]
     pub(super) opening: Opening,
     /// ALIAS/BUCKET/KEY, or a file.
@@ -179,7 +210,16 @@ impl Stat {
                 && !self.recursive
                 && self.history.of() == Of::Objects
             {
-                bucket(session, remote).await?;
+                self.buckets(session, remote).await?;
+                continue;
+            }
+            if let (Place::Remote(at), true) = (&place, self.no_list) {
+                let object = Object::find(
+                    session.server(&at.alias)?,
+                    at.clone(),
+                    self.version_id.clone(),
+                );
+                tell(session, Thing::Object(object.await?), last_name(path)).await?;
                 continue;
             }
             let version = self.version_id.as_deref();
@@ -190,6 +230,21 @@ impl Stat {
                     }
                     thing => tell(session, thing, last_name(path)).await?,
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells of a bucket, or of all buckets of a server.
+    async fn buckets(&self, session: &Session, at: &Remote) -> Result<(), Error> {
+        let server = session.server(&at.alias)?;
+        if !at.bucket.is_empty() {
+            return bucket(session, &server, at).await;
+        }
+        for (name, _) in crate::buckets::all(&server).await? {
+            match self.verbose {
+                true => bucket(session, &server, &at.join(&name)).await?,
+                false => tell(session, Thing::Folder, &name).await?,
             }
         }
         Ok(())
@@ -259,10 +314,15 @@ async fn tell(session: &Session, thing: Thing, name: &str) -> Result<(), Error> 
         lines.push(format!("VersionID : {version}{mark}"));
     }
     lines.push("Type      : file".to_owned());
+    let sums = head.as_deref().map(sums).unwrap_or_default();
+    lines.extend(
+        sums.iter()
+            .map(|(name, sum)| format!("Checksum  : {name}:{}", sum.as_str().unwrap_or_default())),
+    );
     lines.extend(metadata_lines(&known));
     let mut record = json!({
         "name": name, "lastModified": s3wire::iso8601(*modified), "size": bytes, "etag": etag, "type": "file", "metadata": known,
-        "versionID": version.unwrap_or_default(),
+        "versionID": version.unwrap_or_default(), "checksum": sums,
     });
     if found.is_marker() {
         record["deleteMarker"] = true.into();
@@ -275,50 +335,45 @@ fn version_of(head: &Reply) -> Option<String> {
     (!version.is_empty()).then(|| version.to_owned())
 }
 
-/// Tells what is known of a bucket, or of all buckets of a server.
-async fn bucket(session: &Session, at: &Remote) -> Result<(), Error> {
-    let server = session.server(&at.alias)?;
-    let names = match at.bucket.as_str() {
-        "" => crate::buckets::all(&server)
-            .await?
-            .into_iter()
-            .map(|(name, _)| name)
-            .collect(),
-        name => vec![name.to_owned()],
+/// The checksums of an object, by their algorithms.
+fn sums(head: &Reply) -> Map<String, Value> {
+    let names = head.headers.keys().map(http::HeaderName::as_str);
+    let sum = |header| {
+        let name = str::strip_prefix(header, "x-amz-checksum-").filter(|name| *name != "type")?;
+        Some((name.to_uppercase(), head.header(header).into()))
     };
-    for name in names {
-        let head = server.ask(&Ask::new(Method::HEAD, &name, "")).await?;
-        let region = match head.header("x-amz-bucket-region") {
-            "" => "us-east-1",
-            region => region,
-        };
-        let versioning = version::state(&server, &name).await?;
-        let mut record = json!({
-            "name": format!("{name}/"), "type": "folder", "size": 0, "location": region, "lastModified": s3wire::iso8601(now()),
-            "Versioning": { "status": versioning, "MFADelete": "" },
-        });
-        if session.say.json {
-            settings(
-                &server,
-                &Remote {
-                    bucket: name.clone(),
-                    ..at.clone()
-                },
-                &mut record,
-            )
-            .await;
-        }
-        let versioning = if versioning.is_empty() {
-            "Un-versioned"
-        } else {
-            &versioning
-        };
-        let line = format!(
-            "Name      : {name}/\nType      : folder\nMetadata  :\n  Versioning: {versioning}\n  Location: {region}\n"
-        );
-        session.say.tell(record, line)?;
+    names.filter_map(sum).collect()
+}
+
+/// Tells what is known of a bucket.
+async fn bucket(session: &Session, server: &Server, at: &Remote) -> Result<(), Error> {
+    let (name, region) = (&at.bucket, server.find_region(&at.bucket).await?);
+    let versioning = version::state(server, name).await?;
+    let mut record = json!({
+        "name": format!("{name}/"), "type": "folder", "size": 0, "location": region, "lastModified": s3wire::iso8601(now()),
+        "Versioning": { "status": versioning, "MFADelete": "" },
+    });
+    settings(server, at, &mut record).await;
+    let versioning = if versioning.is_empty() {
+        "Un-versioned"
+    } else {
+        &versioning
+    };
+    let mut line = format!(
+        "Name      : {name}/\nType      : folder\nMetadata  :\n  Versioning: {versioning}\n  Location: {region}\n"
+    );
+    if let Some(kind) = record["Policy"]["type"].as_str() {
+        line += &format!("  Anonymous: {kind}\n");
     }
-    Ok(())
+    let usage = &record["Usage"];
+    if let Some(bytes) = usage["size"].as_u64() {
+        line += &format!(
+            "  Usage: {}, {} objects\n",
+            size(bytes),
+            usage["objectsCount"]
+        );
+    }
+    session.say.tell(record, line)
 }
 
 /// Adds what else a server tells of a bucket. Not every one has all of it, and not everybody may ask.
@@ -330,12 +385,20 @@ async fn settings(server: &Server, at: &Remote, record: &mut Value) {
     let reply = server
         .ask(&Ask::new(Method::GET, &at.bucket, "").query("encryption", ""))
         .await;
-    record["Encryption"] =
-        match reply.map(|reply| parse_encryption(&reply.body).map(|told| told.wish())) {
-            Ok(Ok(Encryption::Server)) => json!({ "algorithm": "AES256" }),
-            Ok(Ok(Encryption::Named { key, .. })) => json!({ "algorithm": "aws:kms", "key": key }),
-            _ => json!({}),
-        };
+    record["Encryption"] = match reply
+        .map(|reply| parse_encryption(&reply.body).map(|told| told.wish()))
+    {
+        Ok(Ok(Encryption::Server)) => json!({ "algorithm": "AES256" }),
+        Ok(Ok(Encryption::Named { key, .. })) => json!({ "algorithm": "aws:kms", "keyId": key }),
+        _ => json!({}),
+    };
+    let lock = server
+        .ask(&Ask::new(Method::GET, &at.bucket, "").query("object-lock", ""))
+        .await;
+    record["ObjectLock"] = lock_of(
+        lock.and_then(|reply| reply.document("ObjectLockConfiguration"))
+            .ok(),
+    );
     if let Ok(tags) = tags::read(server, at, None).await {
         record["tagging"] = tags.pairs().iter().cloned().collect();
     }
@@ -343,8 +406,27 @@ async fn settings(server: &Server, at: &Remote, record: &mut Value) {
         .read::<Value>()
         .await
     {
-        record["Usage"] = usage["bucketsUsageInfo"][&at.bucket].clone();
+        let counted = usage["bucketsUsageInfo"].get(&at.bucket).cloned();
+        let empty =
+            || json!({ "size": 0, "objectsCount": 0, "versionsCount": 0, "deleteMarkersCount": 0 });
+        record["Usage"] = counted.unwrap_or_else(empty);
     }
+}
+
+/// How a bucket locks its objects, in the fields of `mc`.
+fn lock_of(told: Option<Element>) -> Value {
+    let enabled = told
+        .as_ref()
+        .map_or("", |told| text(told, "ObjectLockEnabled"));
+    let rules = told.iter().flat_map(|told| &told.children);
+    let rule = rules.flat_map(|rule| &rule.children).next();
+    let said = |name| rule.map_or("", |rule| text(rule, name));
+    let validity = match (said("Days"), said("Years")) {
+        ("", "") => String::new(),
+        ("", years) => format!("{years}YEARS"),
+        (days, _) => format!("{days}DAYS"),
+    };
+    json!({ "enabled": enabled, "mode": said("Mode"), "validity": validity })
 }
 
 /// What is known of an object, for programs.
@@ -353,6 +435,7 @@ fn metadata(headers: &HeaderMap) -> Map<String, Value> {
     for (name, value) in headers {
         let name = name.as_str();
         if !is_carried(name)
+            && !matches!(name, "x-amz-storage-class" | "x-amz-tagging-count")
             && !name.starts_with("x-amz-object-lock")
             && !name.starts_with("x-amz-server-side")
         {
