@@ -307,9 +307,10 @@ def anybody_may_what_is_said_and_links_are_for_whoever_has_them(server):
     equal(server.plain("GET", f"/{bucket}/k")[0], 403, "none")
     link = mc.records("share", "download", "--expire", "1h", f"mycluster1/{bucket}/k")[0]["share"]
     equal(server.plain("GET", target(link), headers=host(link))[2], b"y", "by a link")
-    link = mc.records("share", "upload", f"mycluster1/{bucket}/new")[0]["share"].split("'")[1]
-    equal(server.plain("PUT", target(link), b"z", host(link))[0], 200, "by a link")
-    equal(s3.get_object(Bucket=bucket, Key="new")["Body"].read(), b"z", "what was made by a link")
+    form = mc.records("share", "upload", "--recursive", "-T", "text/plain", f"mycluster1/{bucket}/@it's ")[0]["share"].replace("<NAME>", "new").replace("<FILE>", "-")
+    sent = [subprocess.run(command, shell=True, input=b"z", capture_output=True).returncode for command in (form.replace("/plain", "/html"), form.replace("@it", "@other"), form)]
+    equal(sent, [22, 22, 0], "exit codes of curl for another type, another key, and as it was shared")
+    equal(s3.get_object(Bucket=bucket, Key="@it's new")["Body"].read(), b"z", "what was made by a form")
 
 
 @check

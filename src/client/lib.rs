@@ -13,6 +13,7 @@ mod config;
 mod copy;
 mod error;
 mod flow;
+mod form;
 mod input;
 mod lines;
 mod list;

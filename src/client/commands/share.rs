@@ -14,6 +14,7 @@ use crate::ask::Ask;
 use crate::commands::duration;
 use crate::config::write_private;
 use crate::error::Error;
+use crate::form::{Form, Keys};
 use crate::list::Depth;
 use crate::place::{Place, Remote};
 use crate::server::now;
@@ -37,7 +38,16 @@ pub(crate) enum Word {
         version_id: Option<String>,
     },
     /// To make an object.
-    Upload(Shared),
+    Upload {
+        #[command(flatten)]
+        shared: Shared,
+        /// Any object whose key begins so.
+        #[arg(short, long)]
+        recursive: bool,
+        /// Only of this type.
+        #[arg(short = 'T', long, value_name = "TYPE")]
+        content_type: Option<String>,
+    },
     /// List the links that were made here and are still good.
     #[command(visible_alias = "ls")]
     List {
@@ -51,7 +61,7 @@ pub(crate) enum Word {
 #[derive(Args)]
 pub(crate) struct Shared {
     /// For how long, up to 7d.
-    #[arg(short = 'E', long, value_name = "TIME", value_parser = duration, default_value = "168h")]
+    #[arg(short = 'E', long, value_name = "TIME", value_parser = lifetime, default_value = "168h")]
     expire: Duration,
     /// ALIAS/BUCKET/KEY.
     #[arg(value_name = "PATH", required = true)]
@@ -60,42 +70,39 @@ pub(crate) struct Shared {
 
 impl Word {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (shared, method, recursive, version) = match self {
+        let (kind, links) = match self {
             Self::Download {
                 shared,
                 recursive,
                 version_id,
-            } => (shared, Method::GET, recursive, version_id),
-            Self::Upload(shared) => (shared, Method::PUT, false, None),
-            Self::List { kind } => {
-                let links = remembered(&file(session, &kind));
-                return links.iter().try_for_each(|(link, about)| {
-                    tell(session, field(about, "share"), link, left(about))
-                });
+            } => {
+                let mut objects = shared.places(session)?;
+                if recursive {
+                    objects = below(session, &objects).await?;
+                }
+                (
+                    "download",
+                    shared
+                        .links(session, &objects, version_id.as_deref())
+                        .await?,
+                )
             }
-        };
-        if shared.expire > LIFETIME_MAX || shared.expire.is_zero() {
-            return Err(Error::Usage("a link is good for up to 7d".to_owned()));
-        }
-        let mut links = Map::new();
-        for path in &shared.paths {
-            let (_, at) = session.in_bucket(path)?;
-            if !recursive {
-                links.extend([
-                    link(session, &method, &at, version.as_deref(), shared.expire).await?,
-                ]);
-                continue;
+            Self::Upload {
+                shared,
+                recursive,
+                content_type,
+            } => {
+                let keys = if recursive {
+                    Keys::Beginning
+                } else {
+                    Keys::One
+                };
+                (
+                    "upload",
+                    shared.forms(session, keys, content_type.as_deref()).await?,
+                )
             }
-            let mut list = session.list(&Place::Remote(at.clone()), Depth::Everything)?;
-            while let Some(found) = list.next().await? {
-                let at = at.join(&found.name);
-                links.extend([link(session, &method, &at, None, shared.expire).await?]);
-            }
-        }
-        let kind = if method == Method::PUT {
-            "upload"
-        } else {
-            "download"
+            Self::List { kind } => return list(session, &kind),
         };
         // The links are good even where nothing can be kept.
         let _ = remember(&file(session, kind), links);
@@ -103,37 +110,114 @@ impl Word {
     }
 }
 
-/// Tells a new link, and returns it with what is remembered of it.
-async fn link(
-    session: &Session,
-    method: &Method,
-    at: &Remote,
-    version: Option<&str>,
-    lifetime: Duration,
-) -> Result<(String, Value), Error> {
-    let server = session.server(&at.alias)?;
-    if at.key.is_empty() || at.key.ends_with('/') {
-        return Err(Error::Usage(format!("`{at}` names no object")));
+/// Links, each with what is remembered of it.
+type Links = Map<String, Value>;
+
+impl Shared {
+    fn places(&self, session: &Session) -> Result<Vec<Remote>, Error> {
+        self.paths
+            .iter()
+            .map(|path| Ok(session.in_bucket(path)?.1))
+            .collect()
     }
-    let mut ask = Ask::new(method.clone(), &at.bucket, &at.key);
-    if let Some(version) = version {
-        ask = ask.query("versionId", version);
+
+    async fn links(
+        &self,
+        session: &Session,
+        objects: &[Remote],
+        version: Option<&str>,
+    ) -> Result<Links, Error> {
+        let mut links = Links::new();
+        for at in objects {
+            must_be_object(at)?;
+            let mut ask = Ask::new(Method::GET, &at.bucket, &at.key);
+            if let Some(version) = version {
+                ask = ask.query("versionId", version);
+            }
+            let link = session.server(&at.alias)?.link(&ask, self.expire).await?;
+            let about = self.told(session, at, &link, ("versionID", version))?;
+            links.insert(link, about);
+        }
+        Ok(links)
     }
-    let share = server.link(&ask, lifetime).await?;
-    let share = match *method == Method::PUT {
-        true => format!("curl --fail -T <FILE> '{share}'"),
-        false => share,
-    };
-    let url = server.url_of(&at.bucket, &at.key);
-    tell(session, &url, &share, lifetime)?;
-    let about = json!({ "share": url, "versionID": version.unwrap_or_default(), "date": iso8601(now()), "expiry": lifetime.as_nanos() });
-    Ok((share, about))
+
+    async fn forms(
+        &self,
+        session: &Session,
+        keys: Keys,
+        content_type: Option<&str>,
+    ) -> Result<Links, Error> {
+        let mut links = Links::new();
+        for at in &self.places(session)? {
+            if matches!(keys, Keys::One) {
+                must_be_object(at)?;
+            }
+            let form = Form {
+                at,
+                keys,
+                content_type,
+                lifetime: self.expire,
+            };
+            let alias = session.config.alias(&at.alias).unwrap_or_default();
+            let command = form.command(&*session.server(&at.alias)?, &alias).await?;
+            let about = self.told(session, at, &command, ("contentType", content_type))?;
+            links.insert(command, about);
+        }
+        Ok(links)
+    }
+
+    /// Tells a new link, and returns what is remembered of it, with one more field.
+    fn told(
+        &self,
+        session: &Session,
+        at: &Remote,
+        link: &str,
+        (name, value): (&str, Option<&str>),
+    ) -> Result<Value, Error> {
+        let url = session.server(&at.alias)?.url_of(&at.bucket, &at.key);
+        let about = json!({ "share": url, name: value.unwrap_or_default(), "date": iso8601(now()), "expiry": self.expire.as_nanos() });
+        tell(session, link, &about, self.expire)?;
+        Ok(about)
+    }
 }
 
-fn tell(session: &Session, url: &str, share: &str, lifetime: Duration) -> Result<(), Error> {
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let good = Some(duration(text)?).filter(|time| !time.is_zero() && *time <= LIFETIME_MAX);
+    good.ok_or_else(|| "a link is good for up to 7d".to_owned())
+}
+
+fn must_be_object(at: &Remote) -> Result<(), Error> {
+    match at.key.is_empty() || at.key.ends_with('/') {
+        true => Err(Error::Usage(format!(
+            "`{at}` names no object: add --recursive for those of a folder"
+        ))),
+        false => Ok(()),
+    }
+}
+
+async fn below(session: &Session, folders: &[Remote]) -> Result<Vec<Remote>, Error> {
+    let mut objects = Vec::new();
+    for folder in folders {
+        let mut list = session.list(&Place::Remote(folder.clone()), Depth::Everything)?;
+        while let Some(found) = list.next().await? {
+            objects.push(folder.join(&found.name));
+        }
+    }
+    Ok(objects)
+}
+
+fn list(session: &Session, kind: &str) -> Result<(), Error> {
+    let links = remembered(&file(session, kind));
+    links
+        .iter()
+        .try_for_each(|(link, about)| tell(session, link, about, left(about)))
+}
+
+fn tell(session: &Session, share: &str, about: &Value, lifetime: Duration) -> Result<(), Error> {
+    let url = field(about, "share");
     let seconds = lifetime.as_secs();
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
-    let record = json!({ "url": url, "share": share, "timeLeft": u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX) });
+    let record = json!({ "url": url, "share": share, "contentType": field(about, "contentType"), "timeLeft": u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX) });
     let line = format!(
         "URL: {url}\nExpire: {days} days {hours} hours {minutes} minutes {} seconds\nShare: {share}\n",
         seconds % 60
@@ -150,7 +234,7 @@ fn file(session: &Session, kind: &str) -> PathBuf {
 }
 
 /// The links that are still good.
-fn remembered(file: &Path) -> Map<String, Value> {
+fn remembered(file: &Path) -> Links {
     let known: Value =
         serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default();
     let mut links = known["shares"].as_object().cloned().unwrap_or_default();
@@ -158,7 +242,7 @@ fn remembered(file: &Path) -> Map<String, Value> {
     links
 }
 
-fn remember(file: &Path, mut links: Map<String, Value>) -> Result<(), Error> {
+fn remember(file: &Path, mut links: Links) -> Result<(), Error> {
     links.extend(remembered(file));
     fs::create_dir_all(file.with_file_name("")).map_err(Error::file(file))?;
     let known = json!({ "version": "1", "shares": links });
