@@ -7,7 +7,8 @@ use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, field};
+use crate::admin::{Admin, field, items};
+use crate::commands::find;
 use crate::compare::matches;
 use crate::error::Error;
 use crate::say::size;
@@ -65,7 +66,7 @@ impl Scanner {
 }
 
 /// Which requests are shown.
-#[derive(Args)]
+#[derive(Args, Default)]
 struct Only {
     /// Only those to a path like this: `photos/2026/*`.
     #[arg(long, value_name = "PATTERN")]
@@ -82,6 +83,21 @@ struct Only {
     /// Only those to nodes called like this.
     #[arg(long, value_name = "PATTERN")]
     node: Vec<String>,
+    /// Only those with a header like this: `User-Agent: *rclone*`.
+    #[arg(long, value_name = "PATTERN")]
+    request_header: Vec<String>,
+    /// Only those with a parameter like this: `prefix=photos*`.
+    #[arg(long, value_name = "PATTERN")]
+    request_query: Vec<String>,
+    /// Only those that bring more than --filter-size.
+    #[arg(long, requires = "filter_size", group = "sized")]
+    filter_request: bool,
+    /// Only those that are answered with more than --filter-size.
+    #[arg(long, requires = "filter_size", group = "sized")]
+    filter_response: bool,
+    /// Such as 1MiB.
+    #[arg(long, value_name = "SIZE", value_parser = find::bytes, requires = "sized")]
+    filter_size: Option<u64>,
 }
 
 fn threshold(text: &str) -> Result<Duration, String> {
@@ -96,7 +112,23 @@ impl Only {
         let request = &event["http"]["request"];
         let status = event["http"]["response"]["statuscode"].as_u64();
         let is_method = |method: &String| method.eq_ignore_ascii_case(field(request, "method"));
-        like(&self.path, field(event, "path").trim_start_matches('/'))
+        let has_header = |pattern: &String| {
+            let mut headers = request["headers"].as_object().into_iter().flatten();
+            headers.any(|(name, values)| {
+                let line = |value| format!("{name}: {value}").to_lowercase();
+                items(values)
+                    .filter_map(Value::as_str)
+                    .any(|value| matches(&pattern.to_lowercase(), &line(value)))
+            })
+        };
+        let is_large = |name: &str| event["http"]["stats"][name].as_u64() > self.filter_size;
+        (self.request_header.is_empty() || self.request_header.iter().any(has_header))
+            && field(request, "rawquery")
+                .split('&')
+                .any(|pair| like(&self.request_query, pair))
+            && (!self.filter_request || is_large("inputbytes"))
+            && (!self.filter_response || is_large("outputbytes"))
+            && like(&self.path, field(event, "path").trim_start_matches('/'))
             && like(&self.funcname, field(event, "funcname"))
             && like(&self.node, field(event, "nodename"))
             && (self.method.is_empty() || self.method.iter().any(is_method))
@@ -153,13 +185,29 @@ fn record(event: &Value) -> Value {
         },
         "api": event["funcname"],
         "path": event["path"],
-        "query": request["rawquery"],
+        "query": field(request, "rawquery"),
         "statusCode": response["statuscode"],
         "statusMsg": if response.is_null() { "" } else { reason(response) },
         "duration": event["dur"],
         "message": event["msg"],
-        "error": event["error"],
+        "error": field(event, "error"),
+        "type": kind(event),
+        "size": event["bytes"].as_u64().unwrap_or(0),
+        "timeToFirstByte": stats["timetofirstbyte"],
+        "extra": event["custom"],
     })
+}
+
+/// What `mc` calls the kind of an event: `S3` for `s3.PutObject`.
+fn kind(event: &Value) -> &'static str {
+    match field(event, "funcname").split('.').next() {
+        Some("s3") => "S3",
+        Some("os") => "OS",
+        Some("storage") => "Storage",
+        Some("scanner") => "Scanner",
+        Some("heal") => "Healing",
+        _ => "Internal",
+    }
 }
 
 fn reason(response: &Value) -> &'static str {
@@ -292,17 +340,27 @@ mod tests {
     #[test]
     fn only_what_fits_is_shown() {
         let only = |change: fn(&mut Only)| {
-            let mut only = Only {
-                path: Vec::new(),
-                status_code: Vec::new(),
-                method: Vec::new(),
-                funcname: Vec::new(),
-                node: Vec::new(),
-            };
+            let mut only = Only::default();
             change(&mut only);
             only.fits(&event())
         };
         assert!(only(|_| {}));
+        assert!(only(|only| only.request_header = vec!["host: *".to_owned()]));
+        assert!(!only(
+            |only| only.request_header = vec!["Host: x".to_owned()]
+        ));
+        assert!(only(
+            |only| only.request_query = vec!["partNumber=*".to_owned()]
+        ));
+        assert!(!only(
+            |only| only.request_query = vec!["prefix=*".to_owned()]
+        ));
+        assert!(only(
+            |only| (only.filter_request, only.filter_size) = (true, Some(2047))
+        ));
+        assert!(!only(
+            |only| (only.filter_response, only.filter_size) = (true, Some(0))
+        ));
         assert!(only(
             |only| only.path = vec!["x/*".to_owned(), "photos/*".to_owned()]
         ));
