@@ -84,6 +84,15 @@ impl<'a> Admin<'a> {
         serde_json::from_slice(&reply.body).map_err(|_| self.unclear())
     }
 
+    /// The same, or `null` from an old server that only does it.
+    pub(crate) async fn report(self) -> Result<Value, Error> {
+        self.server.secret()?;
+        match &*self.server.ask(&self.ask).await?.body {
+            [] => Ok(Value::Null),
+            body => serde_json::from_slice(body).map_err(|_| self.unclear()),
+        }
+    }
+
     /// The answer line by line, as it comes.
     pub(crate) async fn follow(self) -> Result<Lines, Error> {
         self.server.secret()?;

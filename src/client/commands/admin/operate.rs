@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use auth::{SecretKey, open_document};
 use clap::{Args, ValueEnum};
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use crate::admin::{Admin, field, items, seal};
@@ -83,7 +83,8 @@ impl Service {
             sleep(Duration::from_secs(UPTIME_MIN.saturating_sub(least))).await;
         }
         let began = Instant::now();
-        let told: Value = ask.read().await?;
+        let told = ask.report().await?;
+        let answered = began.elapsed();
         let nodes = told["results"].as_array().into_iter().flatten();
         let mut failed = 0;
         let lines: Vec<String> = nodes
@@ -97,11 +98,21 @@ impl Service {
                 )
             })
             .collect();
-        session
-            .say
-            .tell(json!({ "result": told }), lines.join("\n"))?;
+        if self.wait && failed == 0 {
+            restarted(&server, began).await?;
+        }
+        let took = began.elapsed();
+        let record = json!({
+            "serverURL": self.alias, "result": told, "restartDuration": answered.as_nanos(),
+            "waitingDuration": (took - answered).as_nanos(), "timeTaken": took.as_nanos(),
+        });
+        let line = if lines.is_empty() {
+            format!("{}: {action}", self.alias)
+        } else {
+            lines.join("\n")
+        };
+        session.say.tell(record, line)?;
         match failed {
-            0 if self.wait => restarted(&server, began).await,
             0 => Ok(()),
             failed => Err(Error::Incomplete(failed)),
         }
@@ -341,59 +352,87 @@ impl Cluster {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let at = session.remote(&self.path)?;
         let server = session.server(&at.alias)?;
-        let (method, path) = match (self.what, self.way) {
-            (What::Bucket, Way::Export) => (Method::GET, "export-bucket-metadata"),
-            (What::Bucket, Way::Import) => (Method::PUT, "import-bucket-metadata"),
-            (What::Iam, Way::Export) => (Method::GET, "export-iam"),
-            (What::Iam, Way::Import) => (Method::PUT, "import-iam-v2"),
+        let ask = |method, path| match at.bucket.as_str() {
+            "" => Admin::new(&server, method, path),
+            bucket => Admin::new(&server, method, path).query("bucket", bucket),
         };
-        let mut ask = Admin::new(&server, method, path);
-        if !at.bucket.is_empty() {
-            ask = ask.query("bucket", &at.bucket);
-        }
-        let name = match self.what {
-            What::Bucket => "bucket-metadata",
-            What::Iam => "iam-info",
+        // The names are those of `mc`, which scripts count on, odd as that of one bucket is.
+        let (export, name) = match (self.what, at.bucket.as_str()) {
+            (What::Iam, _) => ("export-iam", format!("{}-iam-info.zip", at.alias)),
+            (What::Bucket, "") => (
+                "export-bucket-metadata",
+                format!("{at}-bucket-metadata.zip"),
+            ),
+            (What::Bucket, bucket) => (
+                "export-bucket-metadata",
+                format!("{at}-{bucket}-metadata.zip"),
+            ),
         };
-        let name = || PathBuf::from(format!("{}-{name}.zip", at.alias));
-        let file = self.file.or(self.output).unwrap_or_else(name);
-        let shown = file.display().to_string();
+        let file = self.file.or(self.output).unwrap_or_else(|| name.into());
         let passphrase = self
             .passphrase_file
             .as_deref()
             .map(passphrase)
             .transpose()?;
         if self.way == Way::Export {
-            let mut archive = ask.archive().await?;
+            let mut archive = ask(Method::GET, export).archive().await?;
             if let Some(passphrase) = &passphrase {
                 archive = seal(passphrase, &archive)?.into();
             }
+            fs::create_dir_all(file.with_file_name("")).map_err(Error::file(&file))?;
             crate::config::write_private(&file, &archive)?;
+            let shown = file.display().to_string();
             return session.say.tell(
                 json!({ "file": shown }),
                 format!("Everything is in `{shown}`."),
             );
         }
-        let archive = fs::read(&file).map_err(Error::file(&file))?;
-        let archive = match &passphrase {
-            Some(passphrase) => open_document(passphrase, &archive).map(|plain| plain.to_vec()),
-            None => Some(archive),
+        let archive = open(&file, passphrase.as_ref())?;
+        let import = |path| ask(Method::PUT, path).file(archive.clone()).report();
+        let report = match self.what {
+            What::Bucket => import("import-bucket-metadata").await?["buckets"].clone(),
+            What::Iam => match import("import-iam-v2").await {
+                Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
+                    import("import-iam").await
+                }
+                report => report,
+            }?,
         };
-        let archive = archive.filter(|archive| archive.starts_with(ZIP_MAGIC));
-        let advice = "if it has a passphrase, give that by --passphrase-file";
-        let archive =
-            archive.ok_or_else(|| Error::Usage(format!("`{shown}` does not open: {advice}")))?;
-        let report: Value = ask.file(archive).read().await?;
-        session
-            .say
-            .tell(json!({ "result": report }), format!("{report:#}"))?;
-        let failed = report["failed"].as_object().into_iter().flatten();
-        let failed = failed.filter_map(|(_, entries)| entries.as_array());
-        match failed.flatten().count() {
+        match (session.say.json, &report) {
+            (_, Value::Null) => session.say.tell(json!({}), "Everything is imported.")?,
+            (true, report) => session.say.line(report)?,
+            (false, report) => session.say.line(format!("{report:#}"))?,
+        }
+        let failed = match self.what {
+            What::Iam => values(&report["failed"]).flat_map(items).count(),
+            What::Bucket => {
+                let settings = values(&report).flat_map(|bucket| values(bucket).chain([bucket]));
+                settings
+                    .filter(|one| !field(one, "error").is_empty())
+                    .count()
+            }
+        };
+        match failed {
             0 => Ok(()),
             failed => Err(Error::Incomplete(failed)),
         }
     }
+}
+
+fn values(of: &Value) -> impl Iterator<Item = &Value> {
+    of.as_object().into_iter().flat_map(Map::values)
+}
+
+/// The archive in a file.
+fn open(file: &Path, passphrase: Option<&SecretKey>) -> Result<Vec<u8>, Error> {
+    let archive = fs::read(file).map_err(Error::file(file))?;
+    let archive = match passphrase {
+        Some(passphrase) => open_document(passphrase, &archive).map(|plain| plain.to_vec()),
+        None => Some(archive),
+    };
+    let archive = archive.filter(|archive| archive.starts_with(ZIP_MAGIC));
+    let advice = "if it has a passphrase, give that by --passphrase-file";
+    archive.ok_or_else(|| Error::Usage(format!("`{}` does not open: {advice}", file.display())))
 }
 
 fn passphrase(file: &Path) -> Result<SecretKey, Error> {
