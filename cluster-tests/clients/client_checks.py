@@ -90,7 +90,7 @@ def aliases_are_those_of_mc(server):
     path = mc.home / ".mc/config.json"
     equal(path.stat().st_mode & 0o777, 0o600, "who may read the secrets")
     known = json.loads(path.read_text())
-    equal((known["version"], known["aliases"]["a"]), ("10", {"url": server.endpoint, "accessKey": USER, "secretKey": PASSWORD, "api": "S3v4", "path": "auto"}), "the file")
+    equal((known["version"], known["aliases"]["a"]), ("10", {"url": server.endpoint, "accessKey": USER, "secretKey": PASSWORD, "api": "s3v4", "path": "auto"}), "the file")
     mc("alias", "import", "b", given=mc.raw("alias", "export", "a"))
     equal([record["alias"] for record in mc.records("alias", "list")], ["a", "b", "local"], "the list")
     mc("alias", "remove", "b")

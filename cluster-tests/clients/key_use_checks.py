@@ -24,12 +24,12 @@ def encrypt_set_info_and_clear_decide_what_drives_hold():
         path = f"{ALIAS}/{bucket}"
         mc.refused(MISSING, "encrypt", "set", "sse-kms", "tenant", path)
         mc("admin", "kms", "key", "create", ALIAS, "tenant")
-        ways = {"set sse-s3": ("sse-s3", "", "AES256"), "set sse-kms tenant": ("sse-kms", "tenant", "aws:kms"), "clear": ("", "", None)}
-        for words, (algorithm, key, _) in ways.items():
+        ways = {"set sse-s3": ("", "AES256"), "set sse-kms tenant": ("tenant", "aws:kms"), "clear": ("", None)}
+        for words, (key, method) in ways.items():
             mc("encrypt", *words.split(), path)
-            equal(mc.records("encrypt", "info", path)[0]["encryption"], {"algorithm": algorithm, "keyId": key}, words)
+            equal(mc.records("encrypt", "info", path)[0]["encryption"], {"algorithm": method or "", "keyId": key}, words)
             s3.put_object(Bucket=bucket, Key=words, Body=body(words, 64))
-        for words, (_, key, method) in ways.items():
+        for words, (key, method) in ways.items():
             got = s3.get_object(Bucket=bucket, Key=words)
             equal((got["Body"].read(), got.get("ServerSideEncryption"), got.get("SSEKMSKeyId", "")),
                   (body(words, 64), method, key and f"arn:aws:kms:{key}"), words)

@@ -44,7 +44,7 @@ impl Alias {
             url: url.trim_end_matches('/').to_owned(),
             access_key: access_key.to_owned(),
             secret_key: secret_key.to_owned(),
-            api: "S3v4".to_owned(),
+            api: "s3v4".to_owned(),
             path: "auto".to_owned(),
             ..Self::default()
         }
@@ -155,6 +155,14 @@ impl Config {
         all.extend(self.document.aliases.clone());
         all.extend(self.passing.clone());
         all
+    }
+
+    /// Where an alias is said, in the words of `mc`.
+    pub(crate) fn source(&self, name: &str) -> String {
+        match self.passing.contains_key(name) {
+            true => "env".to_owned(),
+            false => self.directory.join("config.json").display().to_string(),
+        }
     }
 
     /// Changes the servers of the file, and writes it. A crash leaves the old file or the new one.

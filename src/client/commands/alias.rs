@@ -104,7 +104,7 @@ impl Word {
                 if session.config.change(|all| all.remove(&alias))?.is_none() {
                     return Err(unknown(&alias));
                 }
-                let record = json!({ "alias": alias });
+                let record = json!({ "alias": alias, "URL": "" });
                 session
                     .say
                     .tell(record, format!("Removed `{alias}` successfully."))
@@ -152,7 +152,7 @@ async fn set(session: &mut Session, name: String, server: Alias) -> Result<(), E
         Err(error) if error.code() != "AccessDenied" => return Err(error),
         _ => {}
     }
-    let record = json!({ "alias": name, "URL": server.url, "accessKey": server.access_key, "api": server.api, "path": server.path });
+    let record = json!({ "alias": name, "URL": server.url, "accessKey": server.access_key, "secretKey": server.secret_key, "api": server.api, "path": server.path });
     session
         .config
         .change(|all| all.insert(name.clone(), server))?;
@@ -180,6 +180,7 @@ fn list(session: &Session, only: Option<&str>) -> Result<(), Error> {
         } = server;
         let record = json!({
             "alias": name, "URL": url, "accessKey": access_key, "secretKey": secret_key, "api": api, "path": path,
+            "src": session.config.source(name),
         });
         let line = format!(
             "{}\n  URL       : {url}\n  AccessKey : {access_key}\n  SecretKey : {secret_key}\n  API       : {api}\n  Path      : {path}\n",

@@ -92,7 +92,16 @@ impl Word {
             (false, "") => format!("Encryption of `{path}` is cleared."),
             (false, name) => format!("New objects in `{path}` are encrypted by {name}."),
         };
-        let record = json!({ "url": path, "encryption": { "algorithm": name, "keyId": key } });
+        // Of what it asks, `mc` prints the words of S3.
+        let (word, name) = match (asks, name) {
+            (true, "sse-s3") => ("info", "AES256"),
+            (true, "sse-kms") => ("info", "aws:kms"),
+            (true, name) => ("info", name),
+            (false, "") => ("clear", ""),
+            (false, name) => ("set", name),
+        };
+        let record =
+            json!({ "op": word, "url": path, "encryption": { "algorithm": name, "keyId": key } });
         session.say.tell(record, line)
     }
 }

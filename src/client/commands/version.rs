@@ -31,10 +31,10 @@ pub(crate) struct Bucket {
 
 impl Word {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (path, wanted) = match self {
-            Self::Enable(bucket) => (bucket.path, Some(Versioning::Enabled)),
-            Self::Suspend(bucket) => (bucket.path, Some(Versioning::Suspended)),
-            Self::Info(bucket) => (bucket.path, None),
+        let (word, path, wanted) = match self {
+            Self::Enable(bucket) => ("enable", bucket.path, Some(Versioning::Enabled)),
+            Self::Suspend(bucket) => ("suspend", bucket.path, Some(Versioning::Suspended)),
+            Self::Info(bucket) => ("info", bucket.path, None),
         };
         let (server, at) = session.in_bucket(&path)?;
         if wanted.is_some() {
@@ -44,7 +44,8 @@ impl Word {
                 .await?;
         }
         let status = state(&server, &at.bucket).await?;
-        let record = json!({ "url": path, "versioning": { "status": status, "MFADelete": "" } });
+        let record =
+            json!({ "Op": word, "url": path, "versioning": { "status": status, "MFADelete": "" } });
         let line = match status.as_str() {
             "" => format!("{path} is un-versioned"),
             status => format!("{path} versioning is {}", status.to_lowercase()),

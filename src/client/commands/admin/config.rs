@@ -28,6 +28,9 @@ pub(crate) enum Word {
         /// Such as requests_max=64.
         #[arg(value_name = "KEY=VALUE")]
         settings: Vec<String>,
+        /// Print which ones there are by the names of their variables.
+        #[arg(long, conflicts_with = "settings")]
+        env: bool,
     },
     /// Have settings be as if nobody had set them.
     Reset {
@@ -45,7 +48,7 @@ pub(crate) enum Word {
         #[arg(short = 'n', long, default_value_t = 10)]
         count: u32,
         /// Forget all of them.
-        #[arg(long)]
+        #[arg(short, long)]
         clear: bool,
     },
     /// Have all settings be as they were.
@@ -104,17 +107,11 @@ impl Word {
         match self {
             Self::Get(Subsystem {
                 name: Some(name), ..
-            }) => {
-                let get = Admin::new(&server, Method::GET, "get-config-kv").query("key", &name);
-                let text = get.read_text().await?;
-                let config: Vec<Value> = text.lines().filter_map(record).collect();
-                session
-                    .say
-                    .tell(json!({ "config": config }), text.trim_end())
-            }
+            }) => get(session, &server, &name).await,
             Self::Set {
                 subsystem,
                 settings,
+                ..
             } if !settings.is_empty() => {
                 let line = subsystem.line(&quoted(&settings)?);
                 send(&server, Method::PUT, "set-config-kv", &line).await?;
@@ -126,15 +123,19 @@ impl Word {
                 let done = format!("'{line}' is successfully reset.");
                 session.say.tell(json!({}), done)
             }
+            Self::Set {
+                subsystem,
+                env: true,
+                ..
+            } => help(session, subsystem.help(&server).query("env", "")).await,
             Self::Get(subsystem) | Self::Set { subsystem, .. } | Self::Reset { subsystem, .. } => {
-                let name = subsystem.name.unwrap_or_default();
-                help(session, &server, &name).await
+                help(session, subsystem.help(&server)).await
             }
             Self::History { clear: true, .. } => {
                 let clear = Admin::new(&server, Method::DELETE, "clear-config-history-kv");
                 clear.query("restoreId", "all").done().await?;
                 let done = "The history of settings is forgotten.";
-                session.say.tell(json!({}), done)
+                session.say.tell(json!({ "entries": null }), done)
             }
             Self::History { count, .. } => history(session, &server, count).await,
             Self::Restore { restore_id, .. } => {
@@ -160,12 +161,27 @@ impl Word {
 }
 
 impl Subsystem {
+    /// To ask which settings it has, or which subsystems there are.
+    fn help<'a>(&self, server: &'a Server) -> Admin<'a> {
+        let ask = Admin::new(server, Method::GET, "help-config-kv").query("key", "");
+        ask.query("subSys", self.name.as_deref().unwrap_or_default())
+    }
+
     /// Itself, and what is said of it.
     fn line(&self, words: &[String]) -> String {
         let name = self.name.iter();
         let line: Vec<&str> = name.chain(words).map(String::as_str).collect();
         line.join(" ")
     }
+}
+
+async fn get(session: &Session, server: &Server, subsystem: &str) -> Result<(), Error> {
+    let get = Admin::new(server, Method::GET, "get-config-kv").query("key", subsystem);
+    let text = get.read_text().await?;
+    let config: Vec<Value> = text.lines().filter_map(record).collect();
+    session
+        .say
+        .tell(json!({ "config": config }), text.trim_end())
 }
 
 async fn send(server: &Server, method: Method, path: &str, text: &str) -> Result<(), Error> {
@@ -210,13 +226,8 @@ pub(crate) fn quoted(settings: &[String]) -> Result<Vec<String>, Error> {
     settings.iter().map(quote).collect()
 }
 
-async fn help(session: &Session, server: &Server, subsystem: &str) -> Result<(), Error> {
-    let ask = Admin::new(server, Method::GET, "help-config-kv");
-    let told: Value = ask
-        .query("subSys", subsystem)
-        .query("key", "")
-        .read()
-        .await?;
+async fn help(session: &Session, ask: Admin<'_>) -> Result<(), Error> {
+    let told: Value = ask.read().await?;
     let unclear = |_| Error::Unclear("help-config-kv".to_owned());
     let help: Help = serde_json::from_value(told.clone()).map_err(unclear)?;
     let lines = help.keys_help.iter();

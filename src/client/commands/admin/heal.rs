@@ -73,27 +73,29 @@ impl Heal {
         }
         let begun: Value = begin.read().await?;
         let token = begun["clientToken"].as_str().unwrap_or_default().to_owned();
-        let (mut count, mut failed) = (0_usize, 0_usize);
+        let (mut all, mut count, mut failed) = (0_usize, 0_usize, 0_usize);
         let (mut healed, mut size, began) = (0_usize, 0_u64, Instant::now());
         loop {
             let look = Admin::new(&server, Method::POST, &path).query("clientToken", &token);
             let told = in_lower_case(look.document(&options).read().await?);
             for item in items(&told["items"]) {
+                all += 1;
                 count += usize::from(item["type"] == "object");
                 healed += usize::from(good(item, "after") > good(item, "before"));
-                size += item["objectSize"].as_u64().unwrap_or(0);
+                size += item["objectSize"]
+                    .as_u64()
+                    .filter(|_| item["type"] == "object")
+                    .unwrap_or(0);
                 failed += usize::from(!is_whole(item));
                 let name = format!("{}/{}", field(item, "bucket"), field(item, "object"));
-                let record = json!({
-                    "type": item["type"], "name": name, "size": item["objectSize"], "detail": item["detail"],
-                    "before": health(item, "before"), "after": health(item, "after"),
-                });
-                session.say.tell(record, format!("{name}: {}", how(item)))?;
+                session
+                    .say
+                    .tell(record(item, &name), format!("{name}: {}", how(item)))?;
             }
             match field(&told, "summary") {
                 "finished" => {
                     let record = json!({
-                        "type": "summary", "objects_scanned": count, "objects_healed": healed, "items_scanned": count,
+                        "type": "summary", "objects_scanned": count, "objects_healed": healed, "items_scanned": all,
                         "items_healed": healed, "size": size, "duration": began.elapsed().as_secs(),
                     });
                     session
@@ -160,12 +162,31 @@ fn good(item: &Value, when: &str) -> usize {
     drives(&item[when], "ok")
 }
 
+/// What was looked at, in the fields of `mc`.
+fn record(item: &Value, name: &str) -> Value {
+    let (kind, name, size) = match field(item, "type") {
+        kind @ ("object" | "bucket") => (kind, name.to_owned(), item["objectSize"].as_u64()),
+        kind => ("system", format!("{kind}:{name}"), None),
+    };
+    json!({
+        "type": kind, "name": name, "size": size.unwrap_or(0), "detail": item["detail"],
+        "before": health(item, "before"), "after": health(item, "after"),
+    })
+}
+
 /// How an object is, in the fields of `mc`.
 fn health(item: &Value, when: &str) -> Value {
     let (of, online) = (&item[when], good(item, when) as u64);
     let needed = item["dataBlocks"].as_u64().unwrap_or(0);
     let color = match online.checked_sub(needed) {
         _ if item["diskCount"] == online => "green",
+        // Of a bucket MinIO does not say how many drives there should be.
+        Some(1..)
+            if item["type"] != "object"
+                && items(&of["drives"]).all(|drive| drive["state"] == "ok") =>
+        {
+            "green"
+        }
         Some(0) => "red",
         Some(_) => "yellow",
         None => "grey",

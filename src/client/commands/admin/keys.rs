@@ -263,6 +263,8 @@ pub(crate) async fn create(
         secret_key,
         expiration,
     } = create.read_secret::<Made>().await?.credentials;
+    // The beginning of time stands for none.
+    let expiration = expiration.unwrap_or_else(|| iso8601(Timestamp::default()));
     let record = json!({ "accessKey": access_key, "secretKey": secret_key, "accountStatus": "enabled", "expiration": expiration });
     let end = end(&record).to_owned();
     session.say.tell(

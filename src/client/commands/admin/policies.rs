@@ -94,13 +94,13 @@ pub(crate) struct Entities {
     /// The server.
     alias: String,
     /// Of this user.
-    #[arg(long)]
+    #[arg(short, long)]
     user: Vec<String>,
     /// Of this group.
-    #[arg(long)]
+    #[arg(short, long)]
     group: Vec<String>,
     /// Who has this one.
-    #[arg(long)]
+    #[arg(short, long)]
     policy: Vec<String>,
 }
 
@@ -166,7 +166,7 @@ impl Word {
                 let remove = Admin::new(&server, Method::DELETE, "remove-canned-policy");
                 remove.query("name", &policy.name).done().await?;
                 let line = format!("Removed policy `{}` successfully.", policy.name);
-                session.say.tell(json!({ "policy": policy.name }), line)
+                session.say.tell(record(&policy.name), line)
             }
             Self::List { alias } => {
                 let server = session.server(&session.remote(&alias)?.alias)?;
@@ -176,7 +176,7 @@ impl Word {
                         .await?;
                 policies
                     .keys()
-                    .try_for_each(|name| session.say.tell(json!({ "policy": name }), name))
+                    .try_for_each(|name| session.say.tell(record(name), name))
             }
             Self::Info {
                 policy,
@@ -192,6 +192,11 @@ impl Word {
     }
 }
 
+/// A policy of which only the name is told, in the fields of `mc`.
+fn record(name: &str) -> Value {
+    json!({ "policy": name, "policyInfo": { "PolicyName": "", "Policy": null }, "isGroup": false })
+}
+
 async fn create(session: &Session, policy: &Policy, file: &PathBuf) -> Result<(), Error> {
     let server = session.server(&session.remote(&policy.alias)?.alias)?;
     let text = fs::read_to_string(file).map_err(Error::file(file))?;
@@ -200,7 +205,7 @@ async fn create(session: &Session, policy: &Policy, file: &PathBuf) -> Result<()
     let create = Admin::new(&server, Method::PUT, "add-canned-policy").query("name", &policy.name);
     create.document(&document).done().await?;
     let line = format!("Created policy `{}` successfully.", policy.name);
-    session.say.tell(json!({ "policy": policy.name }), line)
+    session.say.tell(record(&policy.name), line)
 }
 
 async fn info(session: &Session, policy: &Policy, file: Option<PathBuf>) -> Result<(), Error> {
@@ -211,9 +216,10 @@ async fn info(session: &Session, policy: &Policy, file: Option<PathBuf>) -> Resu
     if let Some(file) = file {
         fs::write(&file, &text).map_err(Error::file(&file))?;
     }
-    session
-        .say
-        .tell(json!({ "policy": policy.name, "policyInfo": known }), text)
+    session.say.tell(
+        json!({ "policy": policy.name, "policyInfo": known, "isGroup": false }),
+        text,
+    )
 }
 
 #[derive(Default, Deserialize)]

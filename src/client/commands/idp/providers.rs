@@ -123,14 +123,16 @@ impl Change {
 async fn list(session: &Session, alias: &str, kind: &str) -> Result<(), Error> {
     let server = session.server(&session.remote(alias)?.alias)?;
     let list = Admin::new(&server, Method::GET, &format!("idp-config/{kind}"));
-    for provider in list.read_secret::<Vec<Value>>().await? {
+    let providers: Vec<Value> = list.read_secret().await?;
+    let mut lines = Vec::new();
+    for provider in &providers {
         let unclear = |_| Error::Unclear("idp-config".to_owned());
         let listed: Listed = serde_json::from_value(provider.clone()).map_err(unclear)?;
         let status = if listed.enabled { "on" } else { "off" };
         let line = format!("{status:<4} {:<20} {}", listed.name, listed.role);
-        session.say.tell(provider, line.trim_end())?;
+        lines.push(line.trim_end().to_owned());
     }
-    Ok(())
+    session.say.tell(providers.into(), lines.join("\n"))
 }
 
 impl Provider {
