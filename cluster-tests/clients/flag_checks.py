@@ -7,7 +7,7 @@ from datetime import datetime, timezone
 
 from client_checks import Client, client
 from grammar_checks import ALIAS, SECRET, place
-from harness import MIB, PASSWORD, USER, Server, body, check, equal, read_tree
+from harness import MIB, PASSWORD, USER, Server, body, check, equal, read_tree, tree
 
 
 @check
@@ -38,6 +38,7 @@ def ping_each_node(front):
     equal(failures(), (0, {node.address: 0 for node in front.nodes}), "while all are there")
     last.kill()
     equal(failures(), (1, {node.address: int(node is last) for node in front.nodes}), "while one is dead")
+    equal([mc.ended("ping", "--node", node.address, "-c", 1, "first")[0] for node in front.nodes[-2:]], [0, 1], "exit codes for one that lives, and the dead one")
 
 
 @check
@@ -176,3 +177,35 @@ def mc_flags_rewind_a_bucket(server):
     mc.refused("use cp", "mv", "--version-id", "null", f"{at}/d/k", "moved")
     mc("cp", "-r", then, f"{at}/d/", f"{at}/d/")
     equal([mc("cat", f"{at}/d/{key}") for key in ("k", "lost")], ["second", "lost"], "what was brought back in place")
+
+
+@check
+def mc_flags_versions_of_a_key_go_without_those_below_it(server):
+    mc, s3, bucket = client(server), server.client(), server.bucket()
+    for key in ("a", "a/below"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+    equal("a" in [found["key"] for found in mc.records("ls", "--versions", f"{ALIAS}/{bucket}/a")], True, "the key is listed, and not only the folder")
+    mc("rm", "--versions", "--force", f"{ALIAS}/{bucket}/a")
+    equal([found["Key"] for found in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["a/below"], "what is left")
+
+
+@check
+def mc_flags_one_worker_copies_one_after_another(server):
+    mc, bucket = client(server), server.bucket()
+    names = sorted(tree(mc.home / "tree", 20, 1))
+    *copies, _ = mc.records("mirror", "--max-workers", 1, "tree", f"{ALIAS}/{bucket}")
+    equal([(copy["totalCount"], copy["target"].split("/", 2)[2]) for copy in copies], list(enumerate(names, 1)), "how many were begun when each ended")
+
+
+@check
+def mc_flags_a_folder_is_closed_whose_statements_mc_joined_with_others(server):
+    mc, s3, bucket = client(server), server.client(), server.bucket()
+    anybody = {"Effect": "Allow", "Principal": {"AWS": ["*"]}}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [
+        {**anybody, "Action": ["s3:ListBucket"], "Resource": [f"arn:aws:s3:::{bucket}"], "Condition": {"StringEquals": {"s3:prefix": ["a", "b"]}}},
+        {**anybody, "Action": ["s3:GetObject"], "Resource": [f"arn:aws:s3:::{bucket}/{key}*" for key in "ab"]}]}))
+    for key in "ab":
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+    equal(mc.records("anonymous", "get", f"{ALIAS}/{bucket}/a")[0]["permission"], "download", "before")
+    mc("anonymous", "set", "none", f"{ALIAS}/{bucket}/a")
+    equal([server.plain("GET", f"/{bucket}{how}{key}")[0] for key in "ab" for how in ("/", "?prefix=")], [403, 403, 200, 200], "to fetch and to list each")

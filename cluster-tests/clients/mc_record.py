@@ -6,18 +6,15 @@ mc is used as a program, and no test needs it: `mc_checks.py` sends its requests
 
 import base64
 import json
-import os
 import re
-import subprocess
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from admin_checks import policy, statement
-from harness import USER, Server, equal
-from mc_checks import RECORDINGS, fields, secret_of
+from harness import Server, equal
+from mc_checks import RECORDINGS, fields
+from parity_checks import commands, shell
 
-FILES = {"hello.txt": "hello\n", "settings.txt": "api requests_max=128\n", "policy.json": json.dumps(policy(statement("Allow", ["s3:*"], "photos/*")))}
 # What is made anew for each request.
 UNKEPT = {"host", "authorization", "x-amz-date", "content-length", "user-agent", "accept-encoding"}
 # What names something of one run alone: a heal, an upload.
@@ -51,13 +48,9 @@ def main(program, release):
     with Server() as server, ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
         proxy.behind, proxy.records = server, []
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        for name, text in FILES.items():
-            (server.home / name).write_text(text)
-        aliases = {f"MC_HOST_{alias}": f"http://{user}:{secret_of(user)}@127.0.0.1:{proxy.server_port}"
-                   for alias, user in [("owner", USER), ("alice", "alice"), ("program", "program")]}
-        variables = {"PATH": os.environ["PATH"], "HOME": str(server.home), "MC": os.path.abspath(program), **aliases}
-        for proxy.command in re.findall("^[^#\n].*", (RECORDINGS / "commands.txt").read_text(), re.M):
-            done = subprocess.run(f'exec "$MC" {proxy.command.lstrip("! ")}', shell=True, env=variables, cwd=server.home, timeout=60, capture_output=True)
+        run = shell(program, server.home, f"127.0.0.1:{proxy.server_port}")
+        for proxy.command in commands("commands.txt"):
+            done = run(proxy.command)
             equal(done.returncode, int(proxy.command.startswith("!")), f"mc {proxy.command}: {done.stderr}")
     (RECORDINGS / f"recorded-{release}.jsonl").write_text("".join(f"{json.dumps(record)}\n" for record in proxy.records))
 

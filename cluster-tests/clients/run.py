@@ -43,6 +43,7 @@ import mc_checks  # noqa: E402,F401
 import multipart_checks  # noqa: E402,F401
 import object_checks  # noqa: E402,F401
 import operator_checks  # noqa: E402,F401
+import parity_checks  # noqa: E402,F401
 import policy_checks  # noqa: E402,F401
 import pool_checks  # noqa: E402,F401
 import project_checks  # noqa: E402,F401
