@@ -172,7 +172,13 @@ def settings_of_buckets_move_to_another_deployment():
         packed = files(call(old, "GET", "export-bucket-metadata"))
         equal(set(packed), {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")}, "the files")
         packed[f"{one}/lifecycle.xml"] = b"<LifecycleConfiguration/>"
-        told = call(new, "PUT", "import-bucket-metadata", archive(packed))["buckets"][one]
+        packed[f"{one}/notification.xml"] = b'<NotificationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></NotificationConfiguration>'
+        packed["sealed/notification.xml"] = b"<NotificationConfiguration><QueueConfiguration/></NotificationConfiguration>"
+        packed["sealed/bucket-encryption.xml"] = (b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>"
+                                                  b"<KMSMasterKeyID>theirs</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>")
+        told = call(new, "PUT", "import-bucket-metadata", archive(packed))["buckets"]
+        told, sealed = told[one], told["sealed"]
+        equal((sealed["notification"]["isSet"], sealed["sse"]["isSet"], "the key theirs" in sealed["sse"]["error"]), (False, True, True), "what cannot be had")
         equal({name: done["isSet"] for name, done in told.items()}, {"policy": True, "tagging": True, "versioning": True, "lifecycle": False}, "what is set")
         s3 = new.client()
         equal(json.loads(s3.get_bucket_policy(Bucket=one)["Policy"]), public, "the policy")

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use access::{encryption_of, set_encryption};
+use access::{encryption_of, of_kms, set_encryption};
 use auth::Policy;
 use ledger::{Bucket, Command, Versioning};
 use s3wire::{
-    ErrorCode, S3Error, TagSet, Tagged, encryption_configuration, parse_encryption, parse_tagging,
-    parse_versioning,
+    Encryption, ErrorCode, S3Error, TagSet, Tagged, encryption_configuration, parse_encryption,
+    parse_tagging, parse_versioning,
 };
 use serde_json::{Value, json};
 use types::BucketName;
@@ -23,6 +23,7 @@ const ENCRYPTION: &str = "bucket-encryption.xml";
 const TAGS: &str = "tagging.xml";
 const VERSIONING: &str = "versioning.xml";
 const QUOTA: &str = "quota.json";
+const NOTIFICATION: &str = "notification.xml";
 /// All that a MinIO writes, and what clients call it when they are told what became of it.
 const NAMES: [(&str, &str); 9] = [
     (POLICY, "policy"),
@@ -31,7 +32,7 @@ const NAMES: [(&str, &str); 9] = [
     ("object-lock.xml", "olock"),
     (ENCRYPTION, "sse"),
     ("lifecycle.xml", "lifecycle"),
-    ("notification.xml", "notification"),
+    (NOTIFICATION, "notification"),
     (QUOTA, "quota"),
     ("cors.xml", "cors"),
 ];
@@ -86,6 +87,10 @@ pub(crate) async fn import(only: Option<&str>, call: &Call) -> Result<Answer, S3
             let made = made.map_or_else(|error| json!({ "error": error.message }), |()| json!({}));
             told.insert(name.to_owned(), made);
         }
+        // MinIO writes one for every bucket. With two tags or fewer it names nobody.
+        if setting == NOTIFICATION && file.iter().filter(|byte| **byte == b'<').count() <= 2 {
+            continue;
+        }
         let known = NAMES.iter().find(|(file, _)| *file == setting);
         let bucket = told
             .get_mut(name)
@@ -93,12 +98,26 @@ pub(crate) async fn import(only: Option<&str>, call: &Call) -> Result<Answer, S3
         if let (Some((_, setting_name)), Some(bucket)) = (known, bucket) {
             let done = set(name, setting, &file, call).await;
             bucket[*setting_name] = match done {
-                Ok(()) => json!({ "isSet": true }),
+                Ok(()) => match lacking_key(setting, &file, call).await {
+                    None => json!({ "isSet": true }),
+                    Some(why) => json!({ "isSet": true, "error": why }),
+                },
                 Err(error) => json!({ "isSet": false, "error": error.message }),
             };
         }
     }
     answer(&json!({ "buckets": told }))
+}
+
+/// Why nothing can be written under the encryption that was set. It stays set: no object is to go without the key that was meant.
+async fn lacking_key(setting: &str, file: &[u8], call: &Call) -> Option<String> {
+    let wished = (setting == ENCRYPTION).then(|| parse_encryption(file));
+    let Encryption::Named { key: Some(key), .. } = wished?.ok()?.wish() else {
+        return None;
+    };
+    let error = call.keyring.probe(&key).await.err()?;
+    let why = of_kms(error).message;
+    Some(format!("Uploads fail until the key {key} is there. {why}"))
 }
 
 async fn make(name: &str, call: &Call) -> Result<(), S3Error> {
