@@ -367,7 +367,11 @@ impl Server {
     }
 
     /// Does something with the signer of a region; `None` for an alias without keys.
-    fn sign_with<T>(&self, region: &str, sign: impl FnOnce(&mut Signer) -> T) -> Option<T> {
+    pub(crate) fn sign_with<T>(
+        &self,
+        region: &str,
+        sign: impl FnOnce(&mut Signer) -> T,
+    ) -> Option<T> {
         let (key, secret) = self.credential.as_ref()?;
         let mut signers = self.signers.lock();
         let signer = signers.entry(region.to_owned());

@@ -119,6 +119,25 @@ impl Signer {
         chunks
     }
 
+    /// The fields that sign a form. `policy` gets those that it must allow, and gives its own text in Base64.
+    pub fn sign_form(
+        &mut self,
+        now: Timestamp,
+        policy: impl FnOnce(&[(&'static str, String)]) -> String,
+    ) -> Vec<(&'static str, String)> {
+        let date = date::write(now);
+        let scope = self.key_of(&date).scope().to_string();
+        let mut fields = vec![
+            ("x-amz-algorithm", ALGORITHM.to_owned()),
+            ("x-amz-credential", format!("{}/{scope}", self.access_key)),
+            ("x-amz-date", date),
+        ];
+        let policy = policy(&fields);
+        let signature = hex::encode(&self.key.sign_lines(&[policy.as_bytes()]));
+        fields.extend([("policy", policy), ("x-amz-signature", signature)]);
+        fields
+    }
+
     /// The query of a link to a request that carries no headers but `host`, and no signed body.
     /// `query` holds further parameters, encoded. The link lives for `expires_secs` from `now`.
     pub fn presign(
