@@ -68,7 +68,7 @@ def replay(recording, doors):
 
 @check
 def requests_of_each_generation_of_mc_are_answered():
-    for recording in sorted(RECORDINGS.glob("*.jsonl")):
+    for recording in sorted([*RECORDINGS.glob("recorded-*"), *RECORDINGS.glob("written-*")]):
         with Server() as server:
             replay(recording, [server])
 
