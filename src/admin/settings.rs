@@ -120,16 +120,12 @@ impl Settings {
 
     /// Sets what such lines say, and leaves all else as it is.
     pub(crate) fn set_all(&mut self, text: &str) -> Result<(), S3Error> {
-        let mut lines = text.lines().map(str::trim);
-        lines.try_for_each(|line| match line.is_empty() || line.starts_with('#') {
-            true => Ok(()),
-            false => self.set(line),
-        })
+        lines(text).try_for_each(|line| self.set(line))
     }
 
     /// Likewise, one line.
     pub(crate) fn set(&mut self, line: &str) -> Result<(), S3Error> {
-        let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+        let (name, rest) = first_word(line);
         let section = Section::parse(name)?;
         let pairs = pairs(rest)?;
         if pairs.is_empty() {
@@ -303,6 +299,17 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
         0 => Ok(pairs),
         _ => Err(wrong("a quotation mark is missing")),
     }
+}
+
+/// The lines that say something.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// A line's section, and its pairs.
+fn first_word(line: &str) -> (&str, &str) {
+    line.split_once(char::is_whitespace).unwrap_or((line, ""))
 }
 
 #[cfg(test)]

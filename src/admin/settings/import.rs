@@ -2,7 +2,7 @@
 
 use s3wire::S3Error;
 
-use super::{Section, Settings, line, pairs, wrong};
+use super::{Section, Settings, first_word, line, lines, pairs, wrong};
 
 /// What MinIO exports where nobody has set anything, as the releases of August 2023 and January 2025 do.
 const UNTOUCHED: &str = "
@@ -50,16 +50,13 @@ impl Settings {
     /// does not scrub by default must not end scrubs. If any of that cannot be had here, all of it is named, and nothing is taken.
     pub(crate) fn import(text: &str) -> Result<Self, S3Error> {
         let mut said = Vec::new();
-        for line in text.lines().map(str::trim) {
-            if !line.is_empty() && !line.starts_with('#') {
-                let (section, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-                let of_section = |(key, value)| Said {
-                    section,
-                    key,
-                    value,
-                };
-                said.extend(pairs(rest)?.into_iter().map(of_section));
-            }
+        for (section, rest) in lines(text).map(first_word) {
+            let of_section = |(key, value)| Said {
+                section,
+                key,
+                value,
+            };
+            said.extend(pairs(rest)?.into_iter().map(of_section));
         }
         if !said.iter().any(|it| !it.is_known() && it.is_idle()) {
             return Self::parse(text);
