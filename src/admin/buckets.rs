@@ -87,8 +87,8 @@ pub(crate) async fn import(only: Option<&str>, call: &Call) -> Result<Answer, S3
             let made = made.map_or_else(|error| json!({ "error": error.message }), |()| json!({}));
             told.insert(name.to_owned(), made);
         }
-        // MinIO writes one for every bucket. With two tags or fewer it names nobody.
-        if setting == NOTIFICATION && file.iter().filter(|byte| **byte == b'<').count() <= 2 {
+        // MinIO writes one for every bucket.
+        if setting == NOTIFICATION && names_nobody(&file) {
             continue;
         }
         let known = NAMES.iter().find(|(file, _)| *file == setting);
@@ -107,6 +107,11 @@ pub(crate) async fn import(only: Option<&str>, call: &Call) -> Result<Answer, S3
         }
     }
     answer(&json!({ "buckets": told }))
+}
+
+fn names_nobody(notification: &[u8]) -> bool {
+    let read = s3wire::Element::parse(notification, "NotificationConfiguration", usize::MAX);
+    notification.is_empty() || read.is_ok_and(|targets| targets.children.is_empty())
 }
 
 /// Why nothing can be written under the encryption that was set. It stays set: no object is to go without the key that was meant.
