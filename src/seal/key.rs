@@ -69,7 +69,7 @@ pub(crate) fn derive(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Key 
 }
 
 /// Does something with keys, and wipes the stack that it used: libraries leave copies there.
-fn without_trace<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn without_trace<T>(work: impl FnOnce() -> T) -> T {
     #[inline(never)]
     fn below<T>(work: impl FnOnce() -> T) -> T {
         work()

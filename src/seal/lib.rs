@@ -5,6 +5,7 @@
 mod binder;
 mod envelope;
 mod key;
+mod keystream;
 #[cfg(feature = "recorder")]
 mod recorder;
 mod stream;
@@ -13,6 +14,7 @@ mod veil;
 pub use binder::{Binder, Binding};
 pub use envelope::{Context, Envelope, Kind, WrappedKey};
 pub use key::{Cipher, DataKey, OuterKey, Salt, Sealed};
+pub use keystream::Keystream;
 #[cfg(feature = "recorder")]
 pub use recorder::{pairs_watched, watch_pairs};
 pub use stream::{Opening, Run, Sealing, opened_len, sealed_len, sealed_range};
