@@ -55,6 +55,30 @@ def a_public_bucket_is_read_by_everybody_until_it_is_not(server):
 
 
 @check
+def who_may_read_an_object_may_name_its_current_version_and_no_other(server):
+    s3, anyone = server.client(), stranger(server)
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    s3.put_bucket_versioning(Bucket=at["Bucket"], VersioningConfiguration={"Status": "Enabled"})
+    old, current = (s3.put_object(Body=data, **at)["VersionId"] for data in (b"old", b"current"))
+    refused("AccessDenied", anyone.get_object, VersionId=current, **at)
+    put(s3, at["Bucket"], *download(at["Bucket"]))
+    equal(anyone.get_object(VersionId=current, **at)["Body"].read(), b"current")
+    refused("AccessDenied", anyone.get_object, VersionId=old, **at)
+    marker = s3.delete_object(**at)["VersionId"]
+    refused("AccessDenied", anyone.get_object, VersionId=current, **at)
+    s3.delete_object(VersionId=marker, **at)
+    objects = f"{at['Bucket']}/*"
+    put(s3, at["Bucket"], *download(at["Bucket"]), allow("s3:GetObjectVersion", objects, Effect="Deny"))
+    refused("AccessDenied", anyone.get_object, VersionId=current, **at)
+    # What is denied of an object is denied of its versions.
+    put(s3, at["Bucket"], allow("s3:*", objects), allow(["s3:GetObject", "s3:DeleteObject", "s3:GetObjectTagging"], objects, Effect="Deny"))
+    for call in (anyone.get_object, anyone.delete_object, anyone.get_object_tagging):
+        refused("AccessDenied", call, VersionId=old, **at)
+    answer = anyone.delete_objects(Bucket=at["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": old}]})
+    equal([error["Code"] for error in answer["Errors"]], ["AccessDenied"], "in a list")
+
+
+@check
 def a_policy_lets_everybody_write_and_not_look(server):
     s3, anyone = server.client(), stranger(server)
     bucket, other = server.bucket(s3), server.bucket(s3)

@@ -48,7 +48,7 @@ S3 = [
     ("ListMultipartUploads", "GET", "/B", "uploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "POST", "/B", "delete", "DeleteObject"),
     ("GetObject", "GET", "/B/k", "", "GetObject"),
-    ("GetObject", "GET", "/B/k", "versionId=null", "GetObjectVersion"),
+    ("GetObject", "GET", "/B/k", "versionId=null", "GetObjectVersion GetObject"),
     ("HeadObject", "HEAD", "/B/k", "", "GetObject"),
     ("PutObject", "PUT", "/B/new", "", "PutObject"),
     ("CopyObject", "PUT", "/B/copy", "", "PutObject +GetObject"),

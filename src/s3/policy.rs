@@ -12,7 +12,7 @@ use s3wire::{
     with_hoisted,
 };
 use store::{Found, Properties};
-use types::{BucketName, ObjectKey, Timestamp, VersionId};
+use types::{BucketId, BucketName, ObjectKey, Timestamp, VersionId};
 
 use crate::answer::Answer;
 use crate::door::{Call, Door};
@@ -105,29 +105,56 @@ pub(crate) async fn permit_version(
     let known = state.buckets.get(bucket.as_str());
     let (asks, mut tags) = (say.asks_for_tags(), Vec::new());
     if let Some(bucket) = known.filter(|_| asks) {
-        use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion};
-        match door.store.find(bucket.id(), key, version).await {
-            Ok(found) => tags = found.properties.tags,
-            Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. }) => {}
-            Err(error) => return Err(of_store(&error)),
-        }
+        let found = look_up(door, bucket.id(), key, version).await?;
+        tags = found.map_or(tags, |found| found.properties.tags);
     }
     let more = of_version(version, &tags);
-    // Where there never were versions, the null version is just another name of the object.
-    let is_plain = known.is_some_and(|bucket| bucket.versioning == ledger::Versioning::Off);
-    if let Some(plain) = unversioned(action).filter(|_| is_plain) {
+    // Whoever denies an object means its versions, too: policies of MinIO's rely on it.
+    if let Some(plain) = unversioned(action) {
         asker.unless_denied(&say, plain, &resource, &more)?;
     }
-    let permit = asker.may_by(&say, action, resource, &more)?;
+    let permit = match asker.may_by(&say, action, resource.clone(), &more) {
+        // `mc` names the version that it has just seen. The current one is no more than the object.
+        Err(refused) if action == Action::GetObjectVersion => {
+            asker.unless_denied(&say, action, &resource, &more)?;
+            let permit = asker.may_by(&say, Action::GetObject, resource, &more)?;
+            let bucket = known.ok_or_else(|| refused.clone())?;
+            let current = look_up(door, bucket.id(), key, None).await?;
+            let is_current = current.is_some_and(|found| Some(found.head.version) == version);
+            is_current.then_some(permit).ok_or(refused)?
+        }
+        permit => permit?,
+    };
     let by_tags = asks.then_some(say);
     Ok(Granted { permit, by_tags })
 }
 
-/// The action on the current version, for one that reads or deletes a named version.
+/// A version, if it is there and no marker.
+async fn look_up(
+    door: &Door,
+    bucket: BucketId,
+    key: &ObjectKey,
+    version: Option<VersionId>,
+) -> Result<Option<Found>, S3Error> {
+    use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion};
+    match door.store.find(bucket, key, version).await {
+        Ok(found) => Ok(Some(found)),
+        Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. }) => Ok(None),
+        Err(error) => Err(of_store(&error)),
+    }
+}
+
+/// The action on the current version, for one on a named version.
 fn unversioned(action: Action) -> Option<Action> {
     match action {
         Action::GetObjectVersion => Some(Action::GetObject),
         Action::DeleteObjectVersion => Some(Action::DeleteObject),
+        Action::GetObjectVersionAttributes => Some(Action::GetObjectAttributes),
+        Action::GetObjectVersionTagging => Some(Action::GetObjectTagging),
+        Action::PutObjectVersionTagging => Some(Action::PutObjectTagging),
+        Action::DeleteObjectVersionTagging => Some(Action::DeleteObjectTagging),
+        Action::GetObjectVersionAcl => Some(Action::GetObjectAcl),
+        Action::PutObjectVersionAcl => Some(Action::PutObjectAcl),
         _ => None,
     }
 }
