@@ -11,7 +11,8 @@ use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor, value};
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(super) struct Document {
     pub(super) version: Option<String>,
-    #[serde(rename = "Id")]
+    // MinIO exports it in capitals.
+    #[serde(rename = "Id", alias = "ID")]
     _id: Option<String>,
     pub(super) statement: Many<Statement>,
 }

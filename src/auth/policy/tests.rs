@@ -30,6 +30,13 @@ const DOWNLOAD: &str = r#"[
     {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::abc/*"]}]"#;
 
 #[test]
+fn an_id_is_spelled_as_by_aws_or_by_minio() {
+    for id in ["Id", "ID"] {
+        assert!(read(&format!("{DOWNLOAD}, \"{id}\": \"x\"")).is_ok());
+    }
+}
+
+#[test]
 fn a_public_bucket_is_read_and_not_written() {
     let (policy, context) = (read(DOWNLOAD).unwrap(), Context::default());
     let allow = Some(Effect::Allow);
