@@ -208,4 +208,5 @@ def mc_flags_a_folder_is_closed_whose_statements_mc_joined_with_others(server):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
     equal(mc.records("anonymous", "get", f"{ALIAS}/{bucket}/a")[0]["permission"], "download", "before")
     mc("anonymous", "set", "none", f"{ALIAS}/{bucket}/a")
+    equal(mc.records("anonymous", "set", "none", f"{ALIAS}/{bucket}")[0]["permission"], "custom", "a bucket in which a folder stays open")
     equal([server.plain("GET", f"/{bucket}{how}{key}")[0] for key in "ab" for how in ("/", "?prefix=")], [403, 403, 200, 200], "to fetch and to list each")

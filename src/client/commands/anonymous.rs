@@ -131,11 +131,9 @@ impl Word {
             Self::Set { permission, .. } => {
                 let policy = with(policy(&server, &at.bucket).await?, &at, *permission);
                 put(&server, &at.bucket, &policy).await?;
-                told(
-                    "set",
-                    permission.name(),
-                    format!("set to `{}`", permission.name()),
-                )
+                // Folders below it may be open still.
+                let name = summary(&policy, &at);
+                told("set", name, format!("set to `{name}`"))
             }
             Self::SetJson { file, .. } => {
                 let text = fs::read_to_string(file).map_err(Error::file(file))?;
