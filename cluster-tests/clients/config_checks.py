@@ -248,6 +248,9 @@ def new_objects_get_the_parity_that_was_set_last():
 
 
 @check
-def no_webhook_leads_to_a_node(server):
-    for host in ("127.0.0.1", "localhost"):
-        client(server).refused("is a node of this deployment", "admin", "config", "set", "mycluster1", "audit_webhook:self", f"endpoint=http://{host}:{server.port}/")
+def no_webhook_and_no_provider_leads_to_a_node(server):
+    for host in ("127.0.0.1", "localhost", "0.0.0.0", "127.0.0.9"):
+        place = f"http://{host}:{server.port}/"
+        for words in [("audit_webhook:self", f"endpoint={place}"), ("identity_plugin", f"url={place}", "role_policy=readonly"),
+                      ("identity_openid", f"config_url={place}", "client_id=sarsen")]:
+            client(server).refused("is a node of this deployment", "admin", "config", "set", "mycluster1", *words)

@@ -77,7 +77,10 @@ async fn send(
 fn is_link_local(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        // The second is where EC2 has its metadata.
+        IpAddr::V6(ip) => {
+            ip.is_unicast_link_local() || ip.segments() == [0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254]
+        }
     }
 }
 
@@ -143,7 +146,12 @@ mod tests {
 
     #[tokio::test]
     async fn link_local_addresses_are_never_dialled() {
-        for host in ["169.254.0.1", "::ffff:169.254.0.1", "fe80::1"] {
+        for host in [
+            "169.254.0.1",
+            "::ffff:169.254.0.1",
+            "fe80::1",
+            "fd00:ec2::254",
+        ] {
             let refused = connect(host, 9).await.unwrap_err();
             assert!(refused.to_string().contains("no address"), "{host}");
         }

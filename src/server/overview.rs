@@ -306,7 +306,7 @@ impl Deployment for Overview {
         let nodes = self.places();
         Box::pin(async move {
             let new = new?;
-            providers::check_apart(&old.webhooks, &new.webhooks, &nodes).await?;
+            providers::check_apart(&old, &new, &nodes).await?;
             providers::probe(old.guests, new.guests).await
         })
     }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use admin::{Ldap, OpenId, port_of};
 use futures_util::future::join_all;
+use http::Uri;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::config::{Guests, Webhook, Webhooks};
+use crate::config::{Config, Guests};
 use crate::tls::client_config;
 
 /// A name that takes longer to resolve is taken for somebody else's.
@@ -36,10 +37,26 @@ pub(super) async fn probe(old: Guests, new: Guests) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses webhooks that are new and lead to one of `nodes`: each record would be the cause of another one.
+/// Whom a node asks by this configuration: by name, with host and port.
+fn asked(config: &Config) -> Vec<(&str, String)> {
+    let at = |place: &Uri| format!("{}:{}", place.host().unwrap_or_default(), port_of(place));
+    let (hooks, guests) = (&config.webhooks, &config.guests);
+    let hooks = hooks.audit.iter().chain(&hooks.log);
+    let hooks = hooks.map(|hook| (&*hook.name, at(&hook.endpoint)));
+    let providers = guests.openid.iter();
+    let providers = providers.map(|it| ("identity_openid", at(&it.description)));
+    let plugin = guests.plugin.iter();
+    let plugin = plugin.map(|it| ("identity_plugin", at(&it.place)));
+    let directory = guests.ldap.iter();
+    let directory = directory.map(|it| ("identity_ldap", format!("{}:{}", it.host, it.port)));
+    let all = hooks.chain(providers).chain(plugin).chain(directory);
+    all.collect()
+}
+
+/// Refuses places that are new and lead to one of `nodes`: each record of an audit would be the cause of another one.
 pub(super) async fn check_apart(
-    old: &Webhooks,
-    new: &Webhooks,
+    old: &Config,
+    new: &Config,
     nodes: &[String],
 ) -> Result<(), String> {
     let resolve = async |place: &str| -> Vec<(IpAddr, u16)> {
@@ -49,19 +66,17 @@ pub(super) async fn check_apart(
             .map(|at| (at.ip().to_canonical(), at.port()))
             .collect()
     };
-    let known = |hook: &&Webhook| old.audit.contains(hook) || old.log.contains(hook);
-    for hook in new.audit.iter().chain(&new.log).filter(|hook| !known(hook)) {
-        let (host, port) = (
-            hook.endpoint.host().unwrap_or_default(),
-            port_of(&hook.endpoint),
-        );
-        let there = resolve(&format!("{host}:{port}")).await;
+    let known = asked(old);
+    for (name, place) in asked(new).iter().filter(|it| !known.contains(it)) {
         let ours = join_all(nodes.iter().map(|node| resolve(node))).await;
-        if ours.iter().flatten().any(|at| there.contains(at)) {
-            return Err(format!(
-                "{}: {host}:{port} is a node of this deployment",
-                hook.name
-            ));
+        let is_ours = |(ip, port): &(IpAddr, u16)| {
+            // On each node these lead to itself.
+            let is_itself = ip.is_loopback() || ip.is_unspecified();
+            let mut ours = ours.iter().flatten();
+            ours.any(|at| at.1 == *port && (is_itself || at.0 == *ip))
+        };
+        if resolve(place).await.iter().any(is_ours) {
+            return Err(format!("{name}: {place} is a node of this deployment"));
         }
     }
     Ok(())
