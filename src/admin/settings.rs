@@ -164,7 +164,7 @@ impl Settings {
     pub(crate) fn reveal(&mut self, old: &Self) -> Result<(), S3Error> {
         for (section, values) in &mut self.0 {
             for (key, value) in values {
-                if key.is_secret() && value == HIDDEN {
+                if key.may_be_secret() && value == HIDDEN {
                     let known = old.section(section).and_then(|values| values.get(key));
                     let unknown =
                         || wrong(format!("{section} {}: {HIDDEN} is no secret", key.name));
@@ -344,10 +344,11 @@ mod tests {
 
     #[test]
     fn a_secret_is_kept_and_not_told() {
-        let text = "identity_ldap lookup_bind_password=hush server_addr=a";
+        let text = "identity_ldap lookup_bind_password=hush server_addr=a\n\
+                    identity_plugin url=http://me:hush@b/\nidentity_openid config_url=http://c/d@e";
         let mut settings = Settings::parse(text).unwrap();
         let shown = settings.shown();
-        assert!(!shown.contains("hush"), "{shown}");
+        assert!(!shown.contains("hush") && shown.contains("d@e"), "{shown}");
         let old = settings.clone();
         settings.set_all(&shown).unwrap();
         settings.reveal(&old).unwrap();

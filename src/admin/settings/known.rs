@@ -48,13 +48,17 @@ impl Key {
         }
     }
 
-    pub(super) fn is_secret(&self) -> bool {
-        self.kind == SECRET
+    pub(super) fn may_be_secret(&self) -> bool {
+        self.kind == SECRET || self.kind == "url"
     }
 
     /// A value as whoever asks is told it.
     pub(crate) fn shown<'a>(&self, value: &'a str) -> &'a str {
-        match self.is_secret() && !value.is_empty() {
+        let has_password = || {
+            let mut authority = value.split('/').take(3);
+            self.kind == "url" && authority.any(|part| part.contains('@'))
+        };
+        match self.kind == SECRET && !value.is_empty() || has_password() {
             true => HIDDEN,
             false => value,
         }
