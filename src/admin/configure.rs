@@ -71,7 +71,7 @@ impl Order {
         let value = |name: &str| query.value(name).unwrap_or_default().to_owned();
         let revision = || {
             let id = value("restoreId").parse::<u64>();
-            id.map_err(|_| S3Error::from(ErrorCode::XMinioAdminInvalidArgument))
+            id.map_err(|_| no_such_revision())
         };
         Ok(Some(match (method.as_str(), path) {
             // Whoever asks for nothing wants to know what there is.
@@ -134,7 +134,7 @@ impl Order {
             Self::Restore(id) => {
                 let mut history = call.state.settings.history.iter();
                 let past = history.find(|revision| revision.id == id);
-                let past = past.ok_or(ErrorCode::XMinioAdminInvalidArgument)?;
+                let past = past.ok_or_else(no_such_revision)?;
                 replace(call, &past.text).await
             }
             Self::Export => {
@@ -148,6 +148,11 @@ impl Order {
             Self::Import => replace(call, &call.opened_text().await?).await,
         }
     }
+}
+
+fn no_such_revision() -> S3Error {
+    let why = "No earlier settings have this id: `admin config history` lists them.";
+    S3Error::new(ErrorCode::XMinioAdminInvalidArgument, why)
 }
 
 /// The settings that the ledger has.

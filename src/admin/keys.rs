@@ -50,7 +50,8 @@ pub(crate) struct About {
 impl About {
     /// Writes down what is said, and leaves the rest.
     pub(crate) fn put(self, key: &mut ProgramKey, now_ms: u64) -> Result<(), S3Error> {
-        let invalid = || S3Error::from(ErrorCode::XMinioAdminInvalidArgument);
+        let invalid =
+            |why: &str| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, why.to_owned());
         if let Some(policy) = self.policy {
             let text = policy.to_string();
             if text.len() > POLICY_MAX {
@@ -67,23 +68,27 @@ impl About {
             (self.description, &mut key.description),
         ] {
             if new.as_ref().is_some_and(|new| new.len() > NAME_LEN_MAX) {
-                return Err(invalid());
+                return Err(invalid("A name or a description has 256 bytes at most."));
             }
             *text = new.unwrap_or_else(|| std::mem::take(text));
         }
         if let Some(end) = self.expiration {
-            let end = parse_iso8601(&end).ok_or_else(invalid)?.as_millis();
+            let end = parse_iso8601(&end)
+                .ok_or_else(|| invalid("An expiry is a time of ISO 8601."))?
+                .as_millis();
             // The beginning of time stands for no end.
             key.expires_ms = Some(end).filter(|end| *end > 0);
             if end > 0 && !LIFE_MS.contains(&end.saturating_sub(now_ms)) {
-                return Err(invalid());
+                return Err(invalid(
+                    "A key expires in 15 minutes at the earliest and in 365 days at the latest, or never.",
+                ));
             }
         }
         key.enabled = match self.status.as_deref() {
             None | Some("") => key.enabled,
             Some("on" | "enabled") => true,
             Some("off" | "disabled") => false,
-            Some(_) => return Err(invalid()),
+            Some(_) => return Err(invalid("A status is on or off.")),
         };
         Ok(())
     }
