@@ -168,9 +168,13 @@ def manage_a_directory(server):
         for told, look in [(False, (*words, "info", "mycluster1")), (False, ("admin", "config", "get", "mycluster1", "identity_ldap")),
                            (False, ("admin", "config", "history", "mycluster1")), (True, ("admin", "config", "export", "mycluster1"))]:
             equal(PASSWORD in mc(*look), told, f"whether the password is told by {look}")
+        key = mc.records(*words, "accesskey", "create", "mycluster1", "ann", "--secret-key", SECRET)[0]["accessKey"]
         mc(*words, "disable", "mycluster1")
         equal(ask(server, "ann"), "NotImplemented", "a user of a directory that is off")
+        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], 403, "her key then")
         mc(*words, "enable", "mycluster1")
+        ask(server, "ann")
+        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], 200, "her key once she is known again")
         equal([told["enabled"] for told in mc.records(*words, "list", "mycluster1")[0]], [True], "the list")
         manage_what_ann_has(server, mc)
         mc(*words, "update", "mycluster1", "user_dn_search_filter=(&(uid=%s)(uid=bob))")
