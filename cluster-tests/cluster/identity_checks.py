@@ -200,6 +200,23 @@ def identities_that_are_stale_are_not_served(plan):
 
 @check
 @needs(3)
+def identities_that_changed_while_a_node_stood_still_count_at_once(plan):
+    with Lab(plan.nodes, drives=1) as lab, ThreadPoolExecutor(8) as pool:
+        lab.start()
+        for paused in lab.nodes[:3]:
+            other = lab.others(paused)[0]
+            name, _ = new_user(other, "readwrite")
+            equal(lists(paused, name), 200, "before")
+            paused.pause()
+            admin(other).user_disable(name)
+            waiting = [pool.submit(lists, paused, name) for _ in range(8)]
+            time.sleep(0.2)
+            paused.resume()
+            equal([one.result() for one in waiting], [403] * 8, "requests that waited for it")
+
+
+@check
+@needs(3)
 def a_node_that_is_cut_off_goes_by_what_it_knew_and_says_so(plan):
     with Lab(plan.nodes, drives=1, network=True) as lab:
         first, *_, apart = lab.start().nodes

@@ -11,17 +11,21 @@ use auth::{
 use ledger::{Credential, Ledger, State};
 use s3wire::{Domains, ErrorCode, S3Error};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 use types::Timestamp;
 
 use crate::asker::{Asker, set_name};
 use crate::error::of_auth;
 use crate::keys::SigningKeys;
+use crate::pause::{PAUSE, Pauses};
 use crate::policies::Policies;
 use crate::roll::Roll;
 
 /// So many requests at once may ask the ledger's leader for a key that nobody knows here. Whoever makes keys up must
 /// not hold up others while the leader does not answer.
 const UNKNOWN_MAX: usize = 32;
+/// For so long after a pause requests wait for what was missed. Then this node counts as cut off.
+const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// Tells who sends requests, and what they may do.
 pub struct Access {
@@ -29,6 +33,7 @@ pub struct Access {
     keys: SigningKeys,
     policies: Arc<Policies>,
     roll: Roll,
+    pauses: Pauses,
     unknown: Semaphore,
     staleness_max: Option<Duration>,
 }
@@ -74,6 +79,7 @@ impl Access {
             policies: Arc::default(),
             unknown: Semaphore::new(UNKNOWN_MAX),
             roll: Roll::default(),
+            pauses: Pauses::default(),
             staleness_max,
         }
     }
@@ -81,6 +87,22 @@ impl Access {
     /// The sessions that this node knows of.
     pub fn roll(&self) -> &Roll {
         &self.roll
+    }
+
+    /// Notices when this process stands still, for as long as it is polled.
+    pub async fn notice_pauses(&self) {
+        self.pauses.pulse().await;
+    }
+
+    /// Applies first what this node missed while it stood still.
+    async fn catch_up(&self) {
+        if self.ledger.age() <= PAUSE {
+            return;
+        }
+        let until = self.pauses.woke().map(|woke| woke + CATCH_UP);
+        if let Some(until) = until.filter(|until| *until > Instant::now()) {
+            let _ = timeout_at(until, self.ledger.barrier()).await;
+        }
     }
 
     /// Refuses once this node is cut off for too long to know who may do what.
@@ -143,6 +165,7 @@ impl Access {
         verify: impl FnOnce(&AccessKey, &SecretKey) -> Result<Verified, auth::Error>,
         now: Timestamp,
     ) -> Result<Identified, S3Error> {
+        self.catch_up().await;
         self.check_age()?;
         let Some((claimed, token)) = credential else {
             return Ok(Identified {

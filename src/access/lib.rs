@@ -8,6 +8,7 @@ mod asker;
 mod encryption;
 mod error;
 mod keys;
+mod pause;
 mod policies;
 mod roll;
 mod served;

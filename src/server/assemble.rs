@@ -198,8 +198,13 @@ fn this_node(
         ties.voice.certificates.get_or_init(|| Arc::clone(shown));
     }
     let access = access::Access::new(Arc::clone(&begun.ledger), config.trust.staleness_max);
+    let access = Arc::new(access);
+    if begun.ties.is_some() {
+        let access = Arc::clone(&access);
+        tokio::spawn(async move { access.notice_pauses().await });
+    }
     ThisNode {
-        access: Arc::new(access),
+        access,
         draining,
         listening,
         certificates,
