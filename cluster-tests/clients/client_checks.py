@@ -364,7 +364,9 @@ def who_waits_hears_when_a_server_is_ready(server):
     equal(process.poll(), None, "it waits")
     process.kill()
     equal("The cluster is unreachable" in process.communicate()[0].decode(), True, "what it says meanwhile")
-    equal("_mc" in mc("completion", "bash"), True, "the completion for bash")
+    typed = "COMP_WORDS=(mc admin user dis); COMP_CWORD=3; _mc mc dis user; echo ${COMPREPLY[@]}"
+    completed = subprocess.run(["bash"], input=f"{mc('completion', 'bash')}\n{typed}", capture_output=True, text=True)
+    equal(completed.stdout, "disable\n", "what bash completes")
 
 
 def keep_and_look_after(server):
