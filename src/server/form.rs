@@ -1,6 +1,7 @@
 //! From directories to drives: what is at each path, what may be formatted, what is offline.
 
 mod look;
+mod pools;
 mod sets;
 
 use std::collections::BTreeSet;
@@ -8,10 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drive::{
-    Drive, Formatted, Found, Identity, Limits, LocalDrive, MetaWrite, Options, Standing, Status,
-};
+use drive::{Drive, Formatted, Found, Identity, Limits, LocalDrive, Options, Standing, Status};
 use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint};
@@ -19,11 +17,13 @@ use crate::form::look::{
     NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, is_blank,
     judge, look_at, majority, refuse_unusable, side_by_side,
 };
+use crate::form::pools::known_pools;
 use crate::form::sets::{keep_numbers, named};
 use crate::offline::OfflineDrive;
 use crate::seat::{NOBODY, Seat, identity_at};
 
 pub(crate) use look::{EMPTY, MOUNT_MISSING};
+pub(crate) use pools::{has_fewer_pools, remember_pools};
 pub(crate) use sets::{Set, seat_among};
 
 /// How long a drive may take to read the tail of its log.
@@ -420,62 +420,6 @@ impl Looked {
         }
         Ok(())
     }
-}
-
-/// The name under which drives keep which pools this node has.
-const POOLS: &str = "pools";
-
-/// The pools that this node had a part in, as any of its drives tells.
-fn known_pools(formed: &Formed) -> Result<BTreeSet<u16>, FormError> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_time().build();
-    let runtime = runtime.map_err(|_| FormError::Interrupted)?;
-    Ok(runtime.block_on(kept_pools(formed)))
-}
-
-async fn kept_pools(formed: &Formed) -> BTreeSet<u16> {
-    let mut known = BTreeSet::new();
-    for drive in formed.local() {
-        let kept = drive.meta_scan(Bytes::from_static(POOLS.as_bytes())).await;
-        for (_, pools) in kept.unwrap_or_default() {
-            let pools = pools.as_chunks().0.iter();
-            known.extend(pools.map(|pool| u16::from_be_bytes(*pool)));
-        }
-    }
-    known
-}
-
-/// Whether this node was started with more pools before: their drives may know more of the ledger than the others.
-pub(crate) async fn has_fewer_pools(formed: &Formed) -> bool {
-    let pools: BTreeSet<u16> = formed.own().map(|seat| seat.identity().pool).collect();
-    !kept_pools(formed).await.is_subset(&pools)
-}
-
-/// Has this node's drives keep which pools it has a part in: of one that is known, blank directories are
-/// lost drives. Done before anything is stored there.
-pub(crate) async fn remember_pools(formed: &Formed) -> Result<(), drive::Error> {
-    let pools: BTreeSet<u16> = formed.own().map(|seat| seat.identity().pool).collect();
-    let name = Bytes::from_static(POOLS.as_bytes());
-    let value: Vec<u8> = pools.iter().flat_map(|pool| pool.to_be_bytes()).collect();
-    let value = Bytes::from(value);
-    let write = MetaWrite {
-        key: name.clone(),
-        value: Some(value.clone()),
-    };
-    let (mut kept, mut failed) = (0, Ok(()));
-    for drive in formed.local() {
-        let known = drive.meta_scan(name.clone()).await.unwrap_or_default();
-        // Where there was only ever one pool nothing needs to be kept.
-        if known.is_empty() && pools.len() < 2 || known == [(name.clone(), value.clone())] {
-            kept += 1;
-            continue;
-        }
-        match drive.meta_write(vec![write.clone()]).await {
-            Ok(()) => kept += 1,
-            Err(error) => failed = Err(error),
-        }
-    }
-    if kept > 0 { Ok(()) } else { failed }
 }
 
 /// Puts a drive into its seat.

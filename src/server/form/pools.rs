@@ -1,0 +1,64 @@
+//! Which pools a node has a part in, as its drives keep it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use drive::{Drive, MetaWrite};
+
+use crate::form::{FormError, Formed};
+
+/// The name under which drives keep which pools this node has.
+const POOLS: &str = "pools";
+
+/// The pools that this node had a part in, as any of its drives tells.
+pub(super) fn known_pools(formed: &Formed) -> Result<BTreeSet<u16>, FormError> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().build();
+    let runtime = runtime.map_err(|_| FormError::Interrupted)?;
+    Ok(runtime.block_on(kept_pools(formed)))
+}
+
+async fn kept_pools(formed: &Formed) -> BTreeSet<u16> {
+    let mut known = BTreeSet::new();
+    for drive in formed.local() {
+        let kept = drive.meta_scan(Bytes::from_static(POOLS.as_bytes())).await;
+        for (_, pools) in kept.unwrap_or_default() {
+            let pools = pools.as_chunks().0.iter();
+            known.extend(pools.map(|pool| u16::from_be_bytes(*pool)));
+        }
+    }
+    known
+}
+
+/// Whether this node was started with more pools before: their drives may know more of the ledger than the others.
+pub(crate) async fn has_fewer_pools(formed: &Formed) -> bool {
+    let pools: BTreeSet<u16> = formed.own().map(|seat| seat.identity().pool).collect();
+    !kept_pools(formed).await.is_subset(&pools)
+}
+
+/// Has this node's drives keep which pools it has a part in: of one that is known, blank directories are
+/// lost drives. Done before anything is stored there.
+pub(crate) async fn remember_pools(formed: &Formed) -> Result<(), drive::Error> {
+    let pools: BTreeSet<u16> = formed.own().map(|seat| seat.identity().pool).collect();
+    let name = Bytes::from_static(POOLS.as_bytes());
+    let value: Vec<u8> = pools.iter().flat_map(|pool| pool.to_be_bytes()).collect();
+    let value = Bytes::from(value);
+    let write = MetaWrite {
+        key: name.clone(),
+        value: Some(value.clone()),
+    };
+    let (mut kept, mut failed) = (0, Ok(()));
+    for drive in formed.local() {
+        let known = drive.meta_scan(name.clone()).await.unwrap_or_default();
+        // Where there was only ever one pool nothing needs to be kept.
+        if known.is_empty() && pools.len() < 2 || known == [(name.clone(), value.clone())] {
+            kept += 1;
+            continue;
+        }
+        match drive.meta_write(vec![write.clone()]).await {
+            Ok(()) => kept += 1,
+            Err(error) => failed = Err(error),
+        }
+    }
+    if kept > 0 { Ok(()) } else { failed }
+}
