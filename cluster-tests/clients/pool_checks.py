@@ -76,8 +76,7 @@ def drives_of_every_pool_are_replaced():
             server.start()
             healed(server)
         server.stop()
-        for drives in (server.drives[:4], server.drives[4:]):
-            census(server, drives)
+        census(server)
         server.start()
         same(s3, bucket, stored, "rebuilt")
         for name in stored:
@@ -102,7 +101,6 @@ def a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket, 200)
-        old = list(server.drives)
         server.stop()
         new = server.add_pool(6)
         server.start()
@@ -131,8 +129,7 @@ def a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
             raise AssertionError("the new pool has nothing")
         healed(server)
         server.stop()
-        census(server, old)
-        census(server, new)
+        census(server)
         server.start()
         same(s3, bucket, stored, "after a restart")
 

@@ -1,5 +1,6 @@
 """Drives replaced and rolled back: everything is made whole again, as the census says, and only then called healed."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -19,7 +20,7 @@ def healed(server):
 
 def census(server, drives=None):
     """The second opinion, which shares no code with the server."""
-    done = subprocess.run([sys.executable, ROOT / "scripts/census", *(drives or server.drives)],
+    done = subprocess.run([sys.executable, ROOT / "scripts/census", *(drives or server.drives)], env={**os.environ, **server.variables},
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if done.returncode:
         raise AssertionError(f"census: exit {done.returncode}\n{done.stdout[-3000:]}")

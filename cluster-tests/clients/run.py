@@ -58,6 +58,7 @@ import sse_checks  # noqa: E402,F401
 import sts_checks  # noqa: E402,F401
 import tag_checks  # noqa: E402,F401
 import tamper_checks  # noqa: E402,F401
+import theft_checks  # noqa: E402,F401
 import tls_checks  # noqa: E402,F401
 import tool_checks  # noqa: E402,F401
 import version_checks  # noqa: E402,F401

@@ -217,22 +217,27 @@ def load_census():
     return census
 
 
+def opened(census, server):
+    secret = census.find_secret(server.drives, server.variables)
+    return [census.Drive(str(drive), secret) for drive in server.drives]
+
+
 def decoded(census, server, outer):
     """All encrypted objects by their keys, from the drives of a server that is stopped, and the rows that have them."""
-    drives, found = [census.Drive(str(drive)) for drive in server.drives], {}
+    drives, found = opened(census, server), {}
     for row in drives[0].rows.values():
         told = sections(row.tail)
         if 8 not in told or row.register[8] != 1:
             continue
         metadata = [*texts(told.get(1, b"")), b"", b"", *texts(told.get(2, b""))]
         key = data_key(outer, told[8], drives[0].deployment, row, metadata)
-        opened = [open_run(key, extent.number, extent.salt, stored(drives, row, extent)) for extent in row.extents]
-        found[row.register[9:].partition(b"\0")[0].decode()] = b"".join(opened), row
+        runs = [open_run(key, extent.number, extent.salt, stored(drives, row, extent)) for extent in row.extents]
+        found[row.register[9:].partition(b"\0")[0].decode()] = b"".join(runs), row
     return found
 
 
-def found_nowhere(server, *secrets):
-    for path in (path for path in server.home.rglob("*") if path.is_file()):
+def found_nowhere(server, *secrets, below=None):
+    for path in (path for home in below or [server.home] for path in home.rglob("*") if path.is_file()):
         content = path.read_bytes()
         for secret in secrets:
             equal(secret in content, False, f"{secret} in {path}")
@@ -435,7 +440,7 @@ def keys_of_objects_are_wiped_after_use():
         spans = list(memory(server.process))
         server.stop()
         census = load_census()
-        row, deployment = decoded(census, server, master)["k"][1], census.Drive(str(server.drives[0])).deployment
+        row, deployment = decoded(census, server, master)["k"][1], opened(census, server)[0].deployment
         key = data_key(master, sections(row.tail)[8], deployment, row, [b"", b""])
         keys = {"master": master, "bucket": child(master, deployment + row.register[:8][::-1]), "data": key,
                 "run": run_key(key, 0, len(data), row.extents[0].salt)}

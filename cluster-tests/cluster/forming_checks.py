@@ -195,12 +195,28 @@ def a_restart_with_another_secret_is_told_on_both_sides(plan):
         odd.stop()
         odd.root["SARSEN_CLUSTER_SECRET"] = "a5" * 32
         odd.spawn()
-        for node in (odd, other):
-            says(node, "certificate of another cluster.*cluster secret")
+        says(odd, "SARSEN_CLUSTER_SECRET does not open the drives")
+        says(odd, "another root credential or cluster secret")
+        soon("another node says so", lambda: asked(lab, odd, "another root credential"), SAYS_SECONDS)
         odd.kill()
         odd.root = other.root
         odd.start()
         serves(lab, stored, f"{odd} has the secret again")
+
+
+@check
+@needs(3)
+def nodes_whose_state_directories_have_a_secret_found_with_it_and_keep_it_off_their_drives(plan):
+    with plan.lab() as lab:
+        for node in lab.nodes:
+            (node.home / "state").mkdir()
+            (node.home / "state/cluster-secret").write_text("5a" * 32)
+            node.variables["SARSEN_STATE_DIR"] = str(node.home / "state")
+        stored = [fill(lab.start().nodes[0], 10)]
+        lab.kill()
+        lab.start()
+        serves(lab, stored, "after a restart")
+        equal([drive for drive in lab.front.drives if (drive / "sarsen.share").exists()], [], "drives with shares")
 
 
 @check

@@ -12,6 +12,7 @@ mod files;
 mod index;
 mod now;
 mod register;
+mod sealing;
 #[cfg(any(test, feature = "suite"))]
 mod suite;
 #[cfg(any(test, feature = "twin"))]
@@ -26,6 +27,7 @@ pub use engine::{Limits, LocalDrive, Options, Standing, Stats};
 pub use failpoint::Failpoints;
 pub use files::{FormatError, Formatted, Found, Note, format, inspect, measure};
 pub use register::{Register, Space};
+pub use sealing::{Secret, new_deployment};
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{Subject, conformance};
 #[cfg(any(test, feature = "twin"))]

@@ -8,9 +8,6 @@ pub enum Error {
     /// Fewer drives than a majority answered.
     #[error("the ledger needs a majority of this node's drives, and fewer of them answer")]
     TooFewDrives,
-    /// Fewer shares of the cluster secret than needed are readable.
-    #[error("the cluster secret is on the drives, but fewer of its shares than needed can be read")]
-    TooFewShares,
     /// There are records, and none opens with this secret.
     #[error("the ledger is sealed with another cluster secret, or all its copies are damaged")]
     WrongSecret,

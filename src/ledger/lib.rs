@@ -45,12 +45,12 @@ pub use identities::{
 };
 pub use keys::{Batch, Job, JobState, Keys, KeysChange, Progress};
 pub use ledger::{Ledger, LedgerConfig, NodeConfig, SNAPSHOT_EVERY};
-pub use mirror::is_empty;
+pub use mirror::opens_with;
 pub use policy_text::PolicyText;
 pub use pools::Pools;
 pub use refusal::Refusal;
 pub use seal::Sealer;
-pub use secret::ClusterSecret;
+pub use secret::{ClusterSecret, Share};
 pub use session_keys::SessionKeys;
 pub use settings::{Revision, Settings, SettingsChange};
 pub use shared::{Edition, Shared};

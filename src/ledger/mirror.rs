@@ -81,13 +81,14 @@ pub(crate) struct Change {
     pub(crate) content: Option<Vec<u8>>,
 }
 
-/// Whether a majority of these drives answers, and none of them has a record of a ledger.
-pub async fn is_empty(drives: &[Arc<dyn Drive>]) -> Result<bool, Error> {
-    let scans = scan_all(drives, PREFIX).await;
-    if scans.iter().filter(|scan| scan.is_ok()).count() <= drives.len() / 2 {
-        return Err(Error::TooFewDrives);
-    }
-    Ok(scans.iter().flatten().all(Vec::is_empty))
+/// Whether a drive has a record that opens with this secret.
+pub async fn opens_with(drive: &dyn Drive, secret: &crate::ClusterSecret) -> bool {
+    let (sealer, stored) = (
+        Sealer::new(secret),
+        drive.meta_scan(Bytes::from_static(PREFIX)),
+    );
+    let opens = |(name, record): &Stored| sealer.open(name, record).is_some();
+    stored.await.is_ok_and(|stored| stored.iter().any(opens))
 }
 
 /// The mirrored records.

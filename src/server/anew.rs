@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::Drive;
-use ledger::{Backup, BackupError, ClusterSecret, Met, Objection, Remains, State, Wire, meet};
+use ledger::{Backup, BackupError, Met, Objection, Remains, State, Wire, meet};
 use peer::{Authority, Peers};
 use tokio::task::JoinSet;
 use types::DeploymentId;
@@ -17,11 +17,10 @@ use crate::assemble::interfaces;
 use crate::cluster::{LedgerWire, Place};
 use crate::config::{self, Config, whoami};
 use crate::form::{FormError, Formed, Looked, look};
-use crate::intent::IntentError;
 use crate::journal::Journal;
 use crate::layout::Layout;
 use crate::offline::OfflineDrive;
-use crate::{secret, telemetry};
+use crate::telemetry;
 
 /// How long other nodes have to say that they are there.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -70,9 +69,6 @@ pub enum AnewError {
     /// The drives cannot be had.
     #[error(transparent)]
     Form(#[from] FormError),
-    /// The cluster secret cannot be had.
-    #[error(transparent)]
-    Intent(#[from] IntentError),
     /// Logs cannot be had as asked for.
     #[error(transparent)]
     Telemetry(#[from] telemetry::Error),
@@ -109,7 +105,7 @@ pub(crate) async fn restore(config: &Config, path: &Path) -> Result<String, Anew
         });
     }
     let node = Stopped::open(&place, looked).await?;
-    let restored = match backup.open(&node.secret) {
+    let restored = match backup.open(&node.formed.secret) {
         Ok((_, state)) => node.restore(state).await,
         Err(why) => Err(wrong(why)),
     };
@@ -131,7 +127,6 @@ async fn find(config: &Config) -> Result<(Place, Looked), AnewError> {
 struct Stopped {
     me: u64,
     formed: Formed,
-    secret: ClusterSecret,
     others: Vec<u64>,
     wire: Arc<dyn Wire>,
 }
@@ -144,16 +139,13 @@ impl Stopped {
         let elsewhere =
             |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
         let formed = looked.form(None, elsewhere)?;
-        let secret = secret::kept(&place.config, &formed.drives()).await?;
-        let secret = secret.ok_or_else(|| IntentError::NoSecret(secret::place(&place.config)))?;
         let me = place.me;
-        let credentials = Authority::new(&secret.node_seed())?.credentials(me)?;
+        let credentials = Authority::new(&formed.secret.node_seed())?.credentials(me)?;
         let peers = Peers::new(me, credentials, place.nodes.clone());
         let others = place.nodes.keys().filter(|node| **node != me);
         Ok(Self {
             me: me.as_u64(),
             formed,
-            secret,
             others: others.map(|node| node.as_u64()).collect(),
             wire: Arc::new(LedgerWire(peers)),
         })
@@ -164,7 +156,7 @@ impl Stopped {
     }
 
     async fn recover(&self) -> Result<String, AnewError> {
-        let remains = Remains::read(self.formed.drives(), &self.secret).await?;
+        let remains = Remains::read(self.formed.drives(), &self.formed.secret).await?;
         remains.judge(self.me, &self.meet().await)?;
         let state = State::clone(&remains.state());
         let buckets = state.buckets.len();
@@ -181,11 +173,11 @@ impl Stopped {
         if let Some((node, _)) = self.meet().await.first_key_value() {
             return Err(AnewError::Runs(*node));
         }
-        let remains = match Remains::read(self.formed.drives(), &self.secret).await {
+        let remains = match Remains::read(self.formed.drives(), &self.formed.secret).await {
             Ok(remains) => remains,
             Err(error) => {
                 tracing::error!(%error, "what this node holds of the ledger is given up");
-                Remains::clear(self.formed.drives(), &self.secret).await?
+                Remains::clear(self.formed.drives(), &self.formed.secret).await?
             }
         };
         let known = remains.state();
@@ -241,16 +233,8 @@ mod tests {
     async fn stopped(home: &Path) -> Stopped {
         let drives = (0..DRIVES).map(|place| home.join(format!("{place}")).into_os_string());
         let command = ["sarsen", "server"].map(OsString::from);
-        let variables = [
-            ("SARSEN_DEV", "on".to_owned()),
-            ("SARSEN_CLUSTER_SECRET", "07".repeat(32)),
-        ];
-        let variables = variables.map(|(name, value)| (name.to_owned(), value));
-        let config = load(
-            command.into_iter().chain(drives),
-            &BTreeMap::from(variables),
-        )
-        .unwrap();
+        let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
+        let config = load(command.into_iter().chain(drives), &variables).unwrap();
         let place = Place::new(&config, NodeId::new(1), Layout::default());
         let looked = look(&place.config, place.me).unwrap();
         Stopped::open(&place, looked).await.unwrap()
@@ -271,8 +255,12 @@ mod tests {
         for round in ["once", "twice"] {
             let stopped = stopped(home.path()).await;
             let drives = stopped.formed.drives();
-            drop(Remains::clear(drives, &stopped.secret).await.unwrap());
-            let (_, state) = backup.open(&stopped.secret).unwrap();
+            drop(
+                Remains::clear(drives, &stopped.formed.secret)
+                    .await
+                    .unwrap(),
+            );
+            let (_, state) = backup.open(&stopped.formed.secret).unwrap();
             let said = stopped.restore(state).await.unwrap();
             assert!(said.contains("Lost are the buckets made since"), "{said}");
             stopped.close().await;

@@ -33,7 +33,7 @@ use crate::colleagues::Colleagues;
 use crate::config::{self, Config, Guests, Secret, whoami};
 use crate::ears::Ears;
 use crate::follow::Sources;
-use crate::form::FormError;
+use crate::form::{FormError, keep_shares};
 use crate::front::Front;
 use crate::homes;
 use crate::intent::IntentError;
@@ -393,7 +393,6 @@ impl Chores {
             formed,
             ledger,
             store,
-            shared,
             ties,
             ..
         } = begun;
@@ -411,9 +410,9 @@ impl Chores {
             formed: Arc::clone(formed),
             ledger: Arc::clone(ledger),
             store: Arc::clone(store),
-            secret: shared.clone(),
             turn: Mutex::default(),
         }));
+        ushers.spawn(keep_shares(Arc::clone(formed), Arc::clone(ledger)));
         if let Some(follower) = follower {
             let (ledger, store) = (Arc::clone(ledger), Arc::clone(store));
             ushers.spawn(follower.run(ledger, store, watch::Sender::new(0)));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ledger::{ClusterSecret, Credential, Ledger};
+use ledger::{Credential, Ledger};
 use store::{Nobody, Store};
 use tokio::task::spawn_blocking;
 use types::NodeId;
@@ -11,7 +11,7 @@ use upkeep::Follower;
 use crate::assemble::Error;
 use crate::cluster::Ties;
 use crate::config::Config;
-use crate::form::{FormError, Formed, form};
+use crate::form::{FormError, Formed, form, share_out};
 use crate::intent;
 use crate::stored::open_store;
 
@@ -20,8 +20,6 @@ pub(crate) struct Begun {
     pub(crate) formed: Arc<Formed>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) store: Arc<Store>,
-    /// The cluster secret, if the drives keep it: one that is replaced needs its share.
-    pub(crate) shared: Option<ClusterSecret>,
     /// The root password, if it was made just now.
     pub(crate) made: Option<Credential>,
     /// What binds it to other nodes, if there are any.
@@ -36,14 +34,15 @@ pub(crate) async fn alone(config: &Config) -> Result<Begun, Error> {
     let formed = spawn_blocking(move || form(&told)).await;
     let formed = formed.map_err(|_| FormError::Interrupted)??;
     let begun = intent::begin(config, &formed).await?;
+    let formed = Arc::new(formed);
+    share_out(&formed, &begun.ledger).await;
     let store = open_store(&formed, &begun.ledger, Arc::new(Nobody));
     let mut follower = Follower::new(NodeId::new(intent::NODE), begun.start);
     follower.tell(&begun.ledger.view(), &store);
     Ok(Begun {
-        formed: Arc::new(formed),
+        formed,
         ledger: begun.ledger,
         store: Arc::new(store),
-        shared: begun.shared,
         made: begun.made,
         ties: None,
         follower: Some(follower),

@@ -2,7 +2,10 @@
 
 mod look;
 mod pools;
+mod secret;
 mod sets;
+mod shares;
+mod unsealed;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Drive, Formatted, Found, Identity, Limits, LocalDrive, Options, Standing, Status};
+use ledger::ClusterSecret;
 use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint};
@@ -17,14 +21,17 @@ use crate::form::look::{
     NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, is_blank,
     judge, look_at, majority, refuse_unusable, side_by_side,
 };
-use crate::form::pools::known_pools;
+use crate::form::pools::kept_pools;
 use crate::form::sets::{keep_numbers, named};
 use crate::offline::OfflineDrive;
 use crate::seat::{NOBODY, Seat, identity_at};
 
 pub(crate) use look::{EMPTY, MOUNT_MISSING};
 pub(crate) use pools::{has_fewer_pools, remember_pools};
+pub(crate) use secret::Keeping;
+pub use secret::SecretError;
 pub(crate) use sets::{Set, seat_among};
+pub(crate) use shares::{keep_shares, share_out};
 
 /// How long a drive may take to read the tail of its log.
 const OPEN_WAIT: Duration = Duration::from_secs(20);
@@ -87,6 +94,9 @@ pub enum FormError {
     /// Several nodes, and no deployment that they agreed on.
     #[error("the nodes have not agreed on a deployment")]
     Unfounded,
+    /// The cluster secret cannot be had.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
     /// A directory cannot be formatted.
     #[error(transparent)]
     Format(#[from] drive::FormatError),
@@ -102,6 +112,10 @@ pub enum FormError {
 pub(crate) struct Formed {
     /// The deployment.
     pub(crate) deployment: DeploymentId,
+    /// Its secret.
+    pub(crate) secret: ClusterSecret,
+    /// Where this node keeps that.
+    pub(crate) keeping: Keeping,
     /// This node.
     pub(crate) me: NodeId,
     /// The sets of all pools, pool by pool, with the seats of all nodes.
@@ -187,6 +201,8 @@ pub(crate) struct Looked {
     /// Whether other nodes have drives, too.
     others: bool,
     dev: bool,
+    /// Where this node keeps the cluster secret.
+    pub(crate) keeping: Keeping,
     seats: Vec<NamedSeat>,
     limits: Limits,
 }
@@ -207,6 +223,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         me,
         others: config.nodes.len() > 1,
         dev: config.dev,
+        keeping: Keeping::of(config),
         seats,
         limits: Limits::default(),
     })
@@ -218,6 +235,15 @@ impl Looked {
         majority(&self.seats)
     }
 
+    /// The secret of that deployment, as this node keeps it. Blocks like [`look`].
+    pub(crate) fn secret(&self) -> Result<ClusterSecret, SecretError> {
+        let ours = self.deployment();
+        let drives = self.seats.iter();
+        let drives = drives.filter_map(|seat| Some((&*seat.path, formatted(&seat.found)?)));
+        let drives = drives.filter(|(_, drive)| Some(drive.identity.deployment) == ours);
+        self.keeping.find(&drives.collect::<Vec<_>>())
+    }
+
     /// The directories that are not formatted yet, and may be.
     pub(crate) fn blanks(&self) -> Vec<PathBuf> {
         let blanks = self.seats.iter().filter(|seat| is_blank(seat));
@@ -226,19 +252,20 @@ impl Looked {
 
     /// Formats what may be formatted, and opens what can be opened. Blocks like [`look`].
     ///
-    /// Blank directories become drives of the deployment `founding`, on which all nodes agreed; a
+    /// Blank directories become drives of the deployment `founding`, on which and on whose secret all nodes agreed; a
     /// node alone needs none. `remote` gives what answers for a drive of another node; the identity
     /// is that of its seat, as its drive is not known yet.
     pub(crate) fn form(
         mut self,
-        founding: Option<DeploymentId>,
+        founding: Option<(DeploymentId, ClusterSecret)>,
         remote: impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
     ) -> Result<Formed, FormError> {
         let known = self.deployment();
-        let deployment = match founding.or(known) {
+        let (agreed, secret) = founding.unzip();
+        let deployment = match agreed.or(known) {
             Some(deployment) => deployment,
             None if self.others => return Err(FormError::Unfounded),
-            None => DeploymentId::from_bytes(random()?),
+            None => drive::new_deployment(random()?),
         };
         if known.is_some() {
             check_sizes(&self.seats, deployment, &self.sets)?;
@@ -254,34 +281,16 @@ impl Looked {
             self.put_off_blanks(&pools);
             self.check(&pools)?;
         }
-        self.format(deployment, &pools)?;
-        // Only a node alone knows that a deployment is new: else the ledger says who votes.
-        let votes = known.is_none() && !self.others;
-        let options = Options {
-            limits: self.limits.clone(),
-            fresh: if votes {
-                Standing::Voting
-            } else {
-                Standing::Joining
-            },
-            failpoints: drive::Failpoints::from_env(),
-            ..Options::default()
+        let secret = match secret {
+            Some(agreed) => agreed,
+            None if known.is_some() => self.secret()?,
+            None => (self.keeping.elsewhere()?).unwrap_or(ClusterSecret::from_bytes(random()?)),
         };
+        self.keeping.keep(&secret)?;
+        let mut formed = self.vacant(deployment, secret, &remote);
+        self.format(&formed, &pools)?;
         let mounted = |seat: &NamedSeat| formatted(&seat.found).is_some_and(|drive| drive.mounted);
-        let sets = self.sets.iter();
-        let sets = sets.map(|set| empty_set(deployment, self.me, set, &remote));
-        let mut formed = Formed {
-            deployment,
-            me: self.me,
-            sets: sets.collect(),
-            fresh: known.is_none(),
-            added: BTreeSet::new(),
-            terms: Terms {
-                mounts: self.seats.iter().any(mounted),
-                dev: self.dev,
-            },
-            options,
-        };
+        formed.terms.mounts = self.seats.iter().any(mounted);
         self.open_into(&mut formed, &pools)?;
         reopen_rolled_back(&formed);
         if known.is_some() && pools.len() + blank.len() > 1 {
@@ -289,7 +298,44 @@ impl Looked {
         }
         // From now on an empty drive is a replacement.
         formed.options.fresh = Standing::Joining;
+        formed.warn_of_whole_shares();
         Ok(formed)
+    }
+
+    /// The seats, with no drive of this node on them yet.
+    fn vacant(
+        &self,
+        deployment: DeploymentId,
+        secret: ClusterSecret,
+        remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
+    ) -> Formed {
+        let fresh = self.deployment().is_none();
+        let options = Options {
+            limits: self.limits.clone(),
+            // Only a node alone knows that a deployment is new: else the ledger says who votes.
+            fresh: match fresh && !self.others {
+                true => Standing::Voting,
+                false => Standing::Joining,
+            },
+            failpoints: drive::Failpoints::from_env(),
+            ..Options::new(secret.of_drives())
+        };
+        let sets = self.sets.iter();
+        let sets = sets.map(|set| empty_set(deployment, self.me, set, remote));
+        Formed {
+            deployment,
+            secret,
+            keeping: self.keeping.clone(),
+            me: self.me,
+            sets: sets.collect(),
+            fresh,
+            added: BTreeSet::new(),
+            terms: Terms {
+                mounts: false,
+                dev: self.dev,
+            },
+            options,
+        }
     }
 
     /// The pools of which nothing is on this node: they were added, or all of it was lost.
@@ -307,7 +353,7 @@ impl Looked {
 
     /// Makes the drives of pools that are new to this node.
     fn add(&mut self, formed: &mut Formed, blank: BTreeSet<u16>) -> Result<(), FormError> {
-        let known = known_pools(formed)?;
+        let known = block_on(kept_pools(formed))?;
         let (lost, added): (BTreeSet<u16>, _) =
             blank.into_iter().partition(|pool| known.contains(pool));
         self.put_off(&lost);
@@ -320,7 +366,7 @@ impl Looked {
                 found: "no such directory: those of a new pool must be there".to_owned(),
             });
         }
-        self.format(formed.deployment, &added)?;
+        self.format(formed, &added)?;
         self.open_into(formed, &added)?;
         // An earlier start may have made them, and come no further.
         let begun = |drive: &Arc<LocalDrive>| {
@@ -368,16 +414,21 @@ impl Looked {
         blank.for_each(|seat| seat.refuse(EMPTY));
     }
 
-    fn format(&mut self, deployment: DeploymentId, pools: &BTreeSet<u16>) -> Result<(), FormError> {
+    fn format(&mut self, formed: &Formed, pools: &BTreeSet<u16>) -> Result<(), FormError> {
         let seats = self.seats.iter_mut();
         let seats = seats.filter(|seat| seat.refused.is_none() && pools.contains(&seat.pool));
         for seat in seats {
             let set = self.sets.get(seat.set);
             if let (Some(set), Found::Empty { .. } | Found::Missing) = (set, &seat.found) {
                 let drive = DriveId::from_bytes(random()?);
-                let identity = identity_at(deployment, set.at, seat.place, drive);
+                let identity = identity_at(formed.deployment, set.at, seat.place, drive);
                 let geometry = set.classes.standard;
-                seat.found = Found::Formatted(drive::format(&seat.path, &identity, geometry)?);
+                let (secret, note) = (
+                    &formed.options.secret,
+                    formed.first_note(seat.set, seat.place),
+                );
+                let made = drive::format(&seat.path, &identity, geometry, secret, note.as_deref());
+                seat.found = Found::Formatted(made?);
             }
         }
         Ok(())
@@ -404,6 +455,12 @@ impl Looked {
         }
         self.check(pools)?;
         for seat in self.seats.iter().filter(|seat| is_due(seat)) {
+            if formatted(&seat.found).is_some_and(|drive| drive.check.is_none()) {
+                tracing::warn!(
+                    path = %seat.path.display(),
+                    "a drive is not sealed: until it is replaced it tells names, and keeps any share of the cluster secret that it had"
+                );
+            }
             let Some(why) = &seat.refused else { continue };
             tracing::error!(path = %seat.path.display(), why, "a drive is offline");
             let ours = |drive: &&Formatted| drive.identity.deployment == formed.deployment;
@@ -420,6 +477,13 @@ impl Looked {
         }
         Ok(())
     }
+}
+
+/// Waits for drives on a thread that may block.
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T, FormError> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().build();
+    Ok(runtime.map_err(|_| FormError::Interrupted)?.block_on(work))
 }
 
 /// Puts a drive into its seat.

@@ -1,14 +1,12 @@
 //! The start of intent: the ledger, its seats, the root credential and the leases.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Drive, Identity, LocalDrive, Standing, Status};
 use ledger::{
-    ClusterSecret, Command, Credential, DriveSeat, Ledger, LedgerConfig, PoolChange, ProposeError,
-    Refusal, State,
+    Command, Credential, DriveSeat, Ledger, LedgerConfig, PoolChange, ProposeError, Refusal, State,
 };
 use types::StartId;
 
@@ -17,7 +15,6 @@ use crate::config::Config;
 use crate::form::{FormError, Formed, Set, random, remember_pools};
 use crate::homes::first_homes;
 use crate::seat::Seat;
-use crate::secret;
 
 /// This node's number, as long as there is one.
 pub(crate) const NODE: u64 = 1;
@@ -52,24 +49,11 @@ pub enum IntentError {
         /// The set, from 0.
         set: u16,
     },
-    /// The deployment was formed, and its cluster secret is nowhere.
-    #[error(
-        "the cluster secret of this deployment is not in {0}: say where it is, by SARSEN_CLUSTER_SECRET or SARSEN_STATE_DIR"
-    )]
-    NoSecret(String),
     /// The ledger does not open with the one that was found.
     #[error(
         "the cluster secret in {0} does not open the ledger: it is that of another deployment, or all copies of the ledger are damaged"
     )]
     OtherSecret(String),
-    /// The state directory cannot be used.
-    #[error("{path}: {source}")]
-    StateDirectory {
-        /// The path.
-        path: String,
-        /// Why.
-        source: io::Error,
-    },
     /// A drive does not take what a start must write.
     #[error("a drive failed at the start: {0}")]
     Drive(#[from] drive::Error),
@@ -85,20 +69,15 @@ pub(crate) struct Begun {
     pub(crate) start: StartId,
     /// The root password, if it was made just now.
     pub(crate) made: Option<Credential>,
-    /// The cluster secret, if the drives keep it: one that is replaced needs its share.
-    pub(crate) shared: Option<ClusterSecret>,
 }
 
 /// Opens the ledger and brings it to where a start needs it.
 pub(crate) async fn begin(config: &Config, formed: &Formed) -> Result<Begun, IntentError> {
-    let drives = formed.drives();
-    let secret = secret::own(config, &drives, formed.fresh).await?;
-    let shared = secret::is_shared(config).then(|| secret.clone());
     let ledger = Ledger::open(LedgerConfig {
         added: formed.added.clone(),
-        ..LedgerConfig::alone(drives, secret, NODE)
+        ..LedgerConfig::alone(formed.drives(), formed.secret.clone(), NODE)
     });
-    let ledger = ledger.await.map_err(|error| secret::blame(config, error))?;
+    let ledger = ledger.await.map_err(|error| blame(formed, error))?;
     ledger.ready(LEDGER_WAIT).await?;
     seat_drives(&ledger, formed).await?;
     remember_pools(formed).await?;
@@ -113,8 +92,15 @@ pub(crate) async fn begin(config: &Config, formed: &Formed) -> Result<Begun, Int
         ledger,
         start,
         made,
-        shared,
     })
+}
+
+/// Says from where the secret came, if that is why the ledger does not open.
+pub(crate) fn blame(formed: &Formed, error: ledger::Error) -> IntentError {
+    match error {
+        ledger::Error::WrongSecret => IntentError::OtherSecret(formed.keeping.to_string()),
+        error => error.into(),
+    }
 }
 
 /// Forms the deployment, or admits the drives that must be rebuilt.

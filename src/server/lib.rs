@@ -47,7 +47,6 @@ mod rig;
 mod root_key;
 mod s3_service;
 mod seat;
-mod secret;
 mod shutdown;
 mod speed;
 mod steps;
@@ -70,7 +69,7 @@ pub use config::{
     ObjectKeys, Output, Pool, PoolOrder, ProcessEnvironment, Scheme, Secret, SecretBytes, Tls,
     Told, Trust, Webhook, Webhooks, read, whoami,
 };
-pub use form::FormError;
+pub use form::{FormError, SecretError};
 pub use intent::IntentError;
 pub use listen::BindError;
 pub use operator::AskError;

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use drive::{Drive, Found, Identity, LocalDrive, Options, Standing, Status, inspect};
-use ledger::{ClusterSecret, Command, Ledger};
+use ledger::{Command, Ledger};
 use store::Store;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
@@ -51,8 +51,6 @@ pub(crate) struct Usher {
     pub(crate) ledger: Arc<Ledger>,
     /// Whom the drives serve.
     pub(crate) store: Arc<Store>,
-    /// The cluster secret, if each drive keeps a share of it.
-    pub(crate) secret: Option<ClusterSecret>,
     /// Whoever has it may close a drive that serves: the ledger needs most of them.
     pub(crate) turn: Mutex<()>,
 }
@@ -354,12 +352,14 @@ impl Usher {
     ) -> Result<Identity, String> {
         let drive = random().map_err(|error| error.to_string())?;
         let drive = DriveId::from_bytes(drive);
+        let note = self.formed.first_note(set, place);
         let set = self.formed.sets.get(set).ok_or("there is no such set")?;
         let identity = identity_at(self.formed.deployment, set.at, place, drive);
         let (path, geometry) = (seat.path().to_owned(), set.classes.standard);
         vigil.made = Some(identity.clone());
-        let made = identity.clone();
-        let formatted = aside(move || drive::format(&path, &made, geometry)).await;
+        let (made, secret) = (identity.clone(), self.formed.options.secret.clone());
+        let format = move || drive::format(&path, &made, geometry, &secret, note.as_deref());
+        let formatted = aside(format).await;
         match formatted.ok_or("it cannot be formatted")? {
             Ok(_) => Ok(identity),
             Err(error) => {
@@ -387,7 +387,7 @@ impl Usher {
         let opened = aside(move || open_one(&path, &identity, &options)).await;
         let mut guest = Guest(Some(opened.ok_or("it cannot be opened")??));
         if let Some(drive) = &guest.0 {
-            self.welcome(set, place, drive).await?;
+            self.welcome(drive).await?;
         }
         let Some(drive) = guest.0.take() else {
             return Ok(());
@@ -412,7 +412,7 @@ impl Usher {
 
     /// Sees to it that a drive is fit to take its seat: that it takes writes, and that it votes by right or
     /// was admitted.
-    async fn welcome(&self, set: usize, place: usize, drive: &LocalDrive) -> Result<(), String> {
+    async fn welcome(&self, drive: &LocalDrive) -> Result<(), String> {
         let failed = |error: drive::Error| error.to_string();
         let identity = drive.identity();
         let seat = seat_of(&identity);
@@ -431,14 +431,6 @@ impl Usher {
         if drive.standing() == Standing::Voting {
             let joined = drive.set_standing(Standing::Joining).await;
             joined.map_err(failed)?;
-        }
-        if let Some(secret) = &self.secret {
-            // Shares are counted over this node's seats.
-            let taken = self.formed.seat(set, place);
-            let same = |seat: &Arc<Seat>| taken.is_some_and(|taken| Arc::ptr_eq(taken, seat));
-            let at = self.formed.own().position(same).unwrap_or(0);
-            let given = secret.give(drive, at, self.formed.own().count()).await;
-            given.map_err(|error| error.to_string())?;
         }
         let admitted = self.ledger.propose(Command::Admit { seat }).await;
         admitted.map_err(|error| error.to_string())?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drive::{Drive, Limits, Register, Row, RowsRequest, Scan, Status, Want};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use ledger::{ClusterSecret, Command, Ledger, LedgerConfig};
+use ledger::{Command, Ledger, LedgerConfig};
 use store::{
     Census, Complete, Delete, Depth, Expect, ListRequest, ListedUpload, NewUpload, Nobody, Part,
     Properties, Put, PutPart, Store, UploadsRequest, Versioning,
@@ -104,8 +104,7 @@ impl Node {
         let config = load(command.into_iter().chain(drives), &Tests).unwrap();
         let formed = tokio::task::spawn_blocking(move || form_within(&config, limits)).await;
         let formed = formed.unwrap().unwrap();
-        let secret = ClusterSecret::from_bytes([7; 32]);
-        let config = LedgerConfig::alone(formed.drives(), secret, 1);
+        let config = LedgerConfig::alone(formed.drives(), formed.secret.clone(), 1);
         let ledger = Ledger::open(config).await.unwrap();
         ledger.ready(Duration::from_secs(10)).await.unwrap();
         seat_drives(&ledger, &formed).await.unwrap();

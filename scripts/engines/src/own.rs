@@ -47,12 +47,14 @@ impl Own {
             place: 0,
         };
         let geometry = Geometry::new(2, 2)?;
+        let secret = drive::Secret::new(&[7; 32]);
         if !directory.join("sarsen.json").exists() {
             std::fs::create_dir_all(directory)?;
-            format(directory, &identity, geometry).map_err(|error| anyhow!("{error:?}"))?;
+            let made = format(directory, &identity, geometry, &secret, None);
+            made.map_err(|error| anyhow!("{error:?}"))?;
             File::open(directory.parent().context("a parent")?)?.sync_all()?;
         }
-        let drive = LocalDrive::open(directory, &identity, &Options::default())?;
+        let drive = LocalDrive::open(directory, &identity, &Options::new(secret))?;
         // An epoch of its own for each start, and all that an older one left is settled: this
         // drive alone is the set.
         let millis = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();

@@ -18,6 +18,7 @@ use super::tests::{
 use super::{LocalDrive, Options, Standing};
 use crate::contract::{Discard, Drive, Error, Status, Want};
 use crate::files::Scratch;
+use crate::sealing::tests::secret;
 
 fn segment(scratch: &Scratch, id: u64) -> PathBuf {
     scratch.path().join("index/log").join(file_name(id))
@@ -262,15 +263,10 @@ fn a_flip_in_a_row_that_was_flushed_is_seen_and_healed() {
     let log = segment(&scratch, 1);
     let (from, _) = batches(&log)[0];
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
-    // The tail of the row.
-    let bytes = fs::read(&log).unwrap();
-    let tail = b"tail of 1";
-    let found = bytes
-        .windows(tail.len())
-        .position(|window| window == tail)
-        .unwrap();
-    assert!(found > from);
-    file.write_all_at(b"X", found as u64).unwrap();
+    // In the row's register, or its head if a fence comes first.
+    let at = from + batch::HEADER_LEN + 170;
+    let flipped = fs::read(&log).unwrap()[at] ^ 1;
+    file.write_all_at(&[flipped], at as u64).unwrap();
     let drive = opened(scratch.path());
     runtime().block_on(async {
         assert_eq!(drive.status(), Status::Online);
@@ -443,7 +439,7 @@ fn a_damaged_drive_is_rebuilt_and_votes_again() {
         drive.set_standing(Standing::Voting).await.unwrap();
     });
     drop(drive);
-    let drive = LocalDrive::open(scratch.path(), &identity(), &Options::default()).unwrap();
+    let drive = LocalDrive::open(scratch.path(), &identity(), &Options::new(secret())).unwrap();
     // The damaged batch lies before the manifest that was written when it was found.
     assert_eq!(drive.status(), Status::Online);
     runtime().block_on(async { assert_eq!(sequences(&drive, "key 2").await, [2]) });
@@ -456,7 +452,7 @@ fn a_drive_behind_what_its_peers_remember_joins_and_catches_up() {
     let at = |position| {
         let options = Options {
             position,
-            ..Options::default()
+            ..Options::new(secret())
         };
         LocalDrive::open(scratch.path(), &identity(), &options).unwrap()
     };
@@ -586,7 +582,7 @@ fn the_segment_that_the_log_ends_in_is_never_collected() {
     let scratch = formatted();
     let options = Options {
         position: 9,
-        ..Options::default()
+        ..Options::new(secret())
     };
     let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
     drive.tidy();

@@ -3,7 +3,7 @@
 use types::{DataId, Epoch, Slot};
 
 use super::bytes::{Fields, len32};
-use super::row::{Freed, RowEntry};
+use super::row::{Freed, SealedRow};
 use crate::contract::SettleMark;
 
 /// The kinds, as they are written.
@@ -64,7 +64,7 @@ fn put_slot(out: &mut Vec<u8>, kind: u8, slot: Slot, numbers: &[u64]) {
     end_entry(out, offset);
 }
 
-/// Appends that the row with this index key is gone.
+/// Appends that the row with this index key, hidden, is gone.
 pub(super) fn put_drop(out: &mut Vec<u8>, key: &[u8], freed: Freed) {
     let offset = out.len();
     begin_entry(out, DROP);
@@ -139,7 +139,7 @@ impl Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entry<'b> {
     /// A row.
-    Row(RowEntry<'b>),
+    Row(SealedRow<'b>),
     /// A raised fence.
     Fence(Slot, Epoch),
     /// A settle mark.
@@ -148,7 +148,7 @@ pub(super) enum Entry<'b> {
     Floor(Slot, Epoch),
     /// A row that is gone.
     Drop {
-        /// Its index key.
+        /// Its index key, hidden.
         key: &'b [u8],
         /// What went with it.
         freed: Freed,
@@ -157,7 +157,7 @@ pub(super) enum Entry<'b> {
     Meta {
         /// The name.
         key: &'b [u8],
-        /// The value; `None` if it was removed.
+        /// The value, hidden; `None` if it was removed.
         value: Option<&'b [u8]>,
     },
     /// The drive's standing from then on.
@@ -174,7 +174,11 @@ pub(super) fn take(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
     let len = fields.len()?;
     let (entry, rest) = bytes.split_at_checked(len).filter(|_| len >= 8)?;
     let entry = match kind {
-        ROW => Entry::Row(RowEntry::decode(entry)?),
+        ROW => {
+            let row = SealedRow::decode(entry)?;
+            let is_whole = row.location(0, 0).bytes() <= len as u64;
+            is_whole.then_some(Entry::Row(row))?
+        }
         FENCE | MARK | FLOOR => take_slot(kind, entry)?,
         DROP => {
             let mut fields = Fields(entry.get(8..)?);
@@ -297,7 +301,10 @@ mod tests {
                 (*first, *low, *high) = (kind, (seed % 300) as u8, 0);
             }
             take(&bytes);
-            RowEntry::decode(&bytes);
+            if let Some(row) = SealedRow::decode(&bytes) {
+                row.open(&crate::sealing::tests::keys(1, 2).of("rows"))
+                    .key();
+            }
         }
     }
 }

@@ -120,13 +120,14 @@ fn flush_one(keeper: &Keeper) -> Result<(), Error> {
     } else {
         shared.failpoints.hit("flush.before-run");
         let (id, path) = keeper.new_run();
-        let written =
-            RunWriter::create(&path, id, shared.seal, table.len() as u64).and_then(|mut writer| {
+        let written = RunWriter::create(&path, id, &shared.seal, table.len() as u64).and_then(
+            |mut writer| {
                 table
                     .iter()
                     .try_for_each(|(key, value)| writer.add(key, value))?;
                 writer.finish()
-            });
+            },
+        );
         let opened = written.and_then(|meta| Ok((keeper.open_run(&path, &meta)?, meta)));
         if opened.is_err() {
             // What is left of it is removed at the next start if it cannot be now.

@@ -17,7 +17,14 @@ use crate::files::{Mounted, format};
 fn disk() -> Option<Mounted> {
     let disk = Mounted::new("256m")?;
     let geometry = types::Geometry::new(2, 2).unwrap();
-    format(disk.path(), &identity(), geometry).unwrap();
+    format(
+        disk.path(),
+        &identity(),
+        geometry,
+        &crate::sealing::tests::secret(),
+        None,
+    )
+    .unwrap();
     Some(disk)
 }
 

@@ -118,7 +118,7 @@ impl Keeper {
     /// Opens a run that was just written, its name made durable.
     pub(super) fn open_run(&self, path: &Path, meta: &RunMeta) -> Result<Arc<Run>, Error> {
         sync_directory(&self.runs).map_err(|error| from_io(&error))?;
-        Run::open(path, meta, self.shared.seal, Arc::clone(&self.cache)).map(Arc::new)
+        Run::open(path, meta, &self.shared.seal, Arc::clone(&self.cache)).map(Arc::new)
     }
 
     /// Makes a change durable in a new manifest, and only then effective.

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use types::{DeploymentId, DriveId, Epoch, Order, Slot};
+use types::{Epoch, Order, Slot};
 
 use super::batch::PEERS;
 use super::bytes::{Fields, len32};
@@ -14,6 +14,7 @@ use super::settled::Settled;
 use crate::contract::SettleMark;
 use crate::failpoint::Failpoints;
 use crate::index::RunMeta;
+use crate::sealing::{Key, Keys};
 
 const MAGIC: [u8; 8] = *b"sarsenm1";
 const HASH_LEN: usize = 32;
@@ -56,14 +57,6 @@ pub(super) struct Manifest {
     pub(super) runs: Vec<RunMeta>,
 }
 
-/// The key of a drive's manifests.
-fn seal_key(deployment: DeploymentId, drive: DriveId) -> [u8; 32] {
-    let mut identity = [0; 32];
-    identity[..16].copy_from_slice(&deployment.to_bytes());
-    identity[16..].copy_from_slice(&drive.to_bytes());
-    blake3::derive_key("sarsen drive manifest v1", &identity)
-}
-
 impl Manifest {
     /// That of a drive which was never written to.
     pub(super) fn empty(standing: Standing) -> Self {
@@ -85,7 +78,7 @@ impl Manifest {
         }
     }
 
-    fn encode(&self, key: &[u8; 32]) -> Vec<u8> {
+    fn encode(&self, key: &Key) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         let number = |out: &mut Vec<u8>, number: u64| out.extend_from_slice(&number.to_le_bytes());
         let count =
@@ -131,17 +124,18 @@ impl Manifest {
         }
         count(&mut out, self.runs.len());
         self.runs.iter().for_each(|run| run.put(&mut out));
-        let hash = blake3::keyed_hash(key, &out);
-        out.extend_from_slice(hash.as_bytes());
+        let hash = key.seal(&mut out, MAGIC.len(), &[]);
+        out.extend_from_slice(&hash);
         out
     }
 
-    fn decode(bytes: &[u8], key: &[u8; 32]) -> Option<Self> {
+    fn decode(bytes: &[u8], key: &Key) -> Option<Self> {
         let (body, hash) = bytes.split_last_chunk::<HASH_LEN>()?;
-        if *blake3::keyed_hash(key, body).as_bytes() != *hash {
+        let mut body = body.to_vec();
+        if !key.open(&mut body, MAGIC.len(), &[], hash) {
             return None;
         }
-        let mut fields = Fields(body);
+        let mut fields = Fields(&body);
         if fields.array()? != MAGIC {
             return None;
         }
@@ -220,7 +214,7 @@ fn take_list<T>(
 /// The manifests of a drive, in its index directory.
 pub(super) struct Manifests {
     directory: PathBuf,
-    key: [u8; 32],
+    key: Key,
 }
 
 /// What was found at a start.
@@ -236,10 +230,10 @@ pub(super) enum FoundManifest {
 
 impl Manifests {
     /// Those in `directory`.
-    pub(super) fn new(directory: &Path, deployment: DeploymentId, drive: DriveId) -> Self {
+    pub(super) fn new(directory: &Path, keys: &Keys) -> Self {
         Self {
             directory: directory.to_owned(),
-            key: seal_key(deployment, drive),
+            key: keys.of("sarsen drive manifest v1"),
         }
     }
 
@@ -300,6 +294,7 @@ mod tests {
     use super::*;
     use crate::files::Scratch;
     use crate::index::RunId;
+    use crate::sealing::tests::keys;
 
     fn sample(generation: u64) -> Manifest {
         let slot = Slot::new(9);
@@ -343,20 +338,16 @@ mod tests {
     }
 
     fn manifests(scratch: &Scratch) -> Manifests {
-        let (deployment, drive) = (
-            DeploymentId::from_bytes([1; 16]),
-            DriveId::from_bytes([2; 16]),
-        );
-        Manifests::new(scratch.path(), deployment, drive)
+        Manifests::new(scratch.path(), &keys(1, 2))
     }
 
     #[test]
     fn no_flipped_or_cut_byte_passes() {
-        let key = [7; 32];
+        let key = keys(1, 2).of("a");
         for manifest in [Manifest::empty(Standing::Voting), sample(3)] {
             let bytes = manifest.encode(&key);
             assert_eq!(Manifest::decode(&bytes, &key), Some(manifest));
-            assert_eq!(Manifest::decode(&bytes, &[8; 32]), None);
+            assert_eq!(Manifest::decode(&bytes, &keys(1, 3).of("a")), None);
             for at in 0..bytes.len() {
                 let mut bad = bytes.clone();
                 bad[at] ^= 1;

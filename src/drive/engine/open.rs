@@ -13,7 +13,7 @@ use types::{Epoch, Order, Slot};
 use super::batch::{Batch, HEADER_LEN};
 use super::committer::{Beginning, Crowd};
 use super::entry::{self, Entry, Standing};
-use super::head::{self, Location};
+use super::head;
 use super::health::Health;
 use super::held::Held;
 use super::keeper::{Keeper, run_path, runs_directory, sync_directory};
@@ -23,16 +23,17 @@ use super::manifest::{FoundManifest, Manifest, Manifests};
 use super::options::Options;
 use super::replay::{Replayed, replay};
 use super::reserve::Reserve;
-use super::row::{Freed, RowEntry, RowKey};
+use super::row::{Freed, SealedRow};
 use super::segment::{FIRST_BATCH, Purpose, SPARES, Segment, Segments};
 use super::settled::Settled;
-use super::shared::{Chores, Shared};
+use super::shared::{Chores, LogKeys, Shared};
 use super::tree::Tree;
 use crate::contract::{Error, Identity};
 use crate::fault::from_io;
 use crate::files::{Access, Root, ShardFiles};
 use crate::index::{BlockCache, Memtable, Run, RunSeal};
 use crate::register::Register;
+use crate::sealing::Keys;
 
 /// A drive whose state was read, and whose threads do not run yet.
 pub(super) struct Opened {
@@ -46,6 +47,8 @@ pub(super) struct Opened {
 
 /// What the tail of the log adds to the manifest.
 struct State {
+    log_keys: LogKeys,
+    seal: RunSeal,
     table: Memtable,
     fences: Vec<Epoch>,
     highest: Vec<Order>,
@@ -68,10 +71,11 @@ struct Recent {
 /// Opens the drive at `path`.
 pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Result<Opened, Error> {
     let root = Root::open(path, expected)?;
+    let keys = root.formatted().keys(&options.secret);
+    let keys = keys.ok_or_else(|| Error::Offline("it is sealed with another secret".into()))?;
     let writable = root.access() == Access::Writable;
     let failpoints = options.failpoints.of(expected.place);
-    let shards = ShardFiles::open(&root)?.with_failpoints(failpoints.clone());
-    let shards = Arc::new(shards);
+    let shards = Arc::new(ShardFiles::open(&root, &keys)?.with_failpoints(failpoints.clone()));
     let index = path.join("index");
     let (log, runs) = (index.join("log"), runs_directory(&index));
     // What a disk cannot read at a start is not given up as damage: a drive that is offline can be tried
@@ -87,18 +91,17 @@ pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Resul
     }
     let segments = Segments::open(&log, expected.drive, &options.limits).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
-    let manifests = Manifests::new(&index, expected.deployment, expected.drive);
+    let manifests = Manifests::new(&index, &keys);
     let (mut manifest, mut damage) = find_manifest(&manifests, &ids, options)?;
     let reserve = Reserve::open(&index, root.space()?.total);
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
         reserve.lend(|| manifests.write(&manifest, &failpoints).map_err(io))?;
     }
-    let seal = RunSeal::new(expected.deployment, expected.drive);
+    let mut state = State::from_manifest(&manifest, &keys);
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
-    let opened_runs = open_runs(&runs, &mut manifest, seal, &cache, &mut damage)?;
+    let opened_runs = open_runs(&runs, &mut manifest, &state.seal, &cache, &mut damage)?;
     let ids = open_segments(&segments, &manifest, &ids, writable).map_err(io)?;
-    let mut state = State::from_manifest(&manifest);
     let from = manifest.replay;
     let replayed = replay(
         &segments,
@@ -166,7 +169,7 @@ fn find_manifest(
 fn open_runs(
     directory: &Path,
     manifest: &mut Manifest,
-    seal: RunSeal,
+    seal: &RunSeal,
     cache: &Arc<BlockCache>,
     damage: &mut Option<&'static str>,
 ) -> Result<Vec<Arc<Run>>, Error> {
@@ -280,7 +283,7 @@ fn finish_log(
 }
 
 impl State {
-    fn from_manifest(manifest: &Manifest) -> Self {
+    fn from_manifest(manifest: &Manifest, keys: &Keys) -> Self {
         let count = usize::from(Slot::COUNT);
         let mut fences = vec![Epoch::default(); count];
         for (slot, epoch) in &manifest.fences {
@@ -303,6 +306,8 @@ impl State {
             live.insert(segment.id, i128::from(segment.live));
         }
         Self {
+            log_keys: LogKeys::new(keys),
+            seal: RunSeal::new(keys),
             table: Memtable::default(),
             fences,
             highest,
@@ -338,11 +343,14 @@ impl State {
                     self.settled.floor(slot, epoch);
                 }
                 Entry::Drop { key, freed } => {
-                    self.table.insert(key, None);
+                    self.table.insert(&self.log_keys.drops.show(key)?, None);
                     self.free(freed);
                 }
                 Entry::Meta { key, value } => {
-                    let value = value.map(keys::meta_value);
+                    let value = match value {
+                        Some(hidden) => Some(keys::meta_value(&self.log_keys.values.show(hidden)?)),
+                        None => None,
+                    };
                     self.table.insert(&keys::meta_key(key), value.as_deref());
                 }
                 Entry::Standing(standing) => self.standing = standing,
@@ -355,25 +363,27 @@ impl State {
         Some(())
     }
 
-    fn row(&mut self, row: &RowEntry<'_>, segment: u64, offset: u32) -> Option<()> {
-        let (_, slot) = head::decode_head(row.head, row.born, row.order)?;
-        let at = Location {
-            segment,
-            offset,
-            row_len: row.row_len,
-            inline_len: u32::try_from(row.inline.len()).ok()?,
-        };
-        let crowded = self.table.has_prefix(row.register);
+    fn row(&mut self, sealed: &SealedRow<'_>, segment: u64, offset: u32) -> Option<()> {
+        let (row, at) = (
+            sealed.open(&self.log_keys.rows),
+            sealed.location(segment, offset),
+        );
+        let order = row.order();
+        let (_, slot) = head::decode_head(row.head(), row.born(), order)?;
+        let crowded = self.table.has_prefix(row.register());
         self.table
-            .insert(&row.key(), Some(&head::encode_value(row.head, at)));
+            .insert(&row.key(), Some(&head::encode_value(row.head(), at)));
         *self.live.entry(segment).or_default() += i128::from(at.bytes());
-        row.replaces.into_iter().for_each(|freed| self.free(freed));
+        sealed
+            .replaces
+            .into_iter()
+            .for_each(|freed| self.free(freed));
         let highest = self.highest.get_mut(slot.index())?;
-        *highest = row.order.max(*highest);
+        *highest = order.max(*highest);
         self.recent.push(Recent {
             slot,
-            order: row.order,
-            register: Register::from_bytes(row.register)?,
+            order,
+            register: Register::from_bytes(row.register())?,
             crowded,
         });
         Some(())
@@ -419,8 +429,8 @@ impl State {
             shards,
             segments: Arc::new(segments),
             tree: RwLock::new(Arc::new(tree)),
-            seal: RunSeal::new(identity.deployment, identity.drive),
-            row_key: RowKey::new(identity.deployment, identity.drive),
+            seal: self.seal.clone(),
+            log_keys: self.log_keys.clone(),
             fences: self
                 .fences
                 .iter()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::entry::Standing;
 use super::segment::SEGMENT_LEN;
 use crate::failpoint::Failpoints;
+use crate::sealing::Secret;
 
 /// The bounds within which a drive answers or counts as failing.
 #[derive(Debug, Clone)]
@@ -45,8 +46,10 @@ impl Default for Limits {
 }
 
 /// How a drive is opened.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Options {
+    /// What it was formatted with.
+    pub secret: Secret,
     /// Its bounds.
     pub limits: Limits,
     /// What a drive is that was never written to: part of a set that is being formed, or a
@@ -59,10 +62,11 @@ pub struct Options {
     pub failpoints: Failpoints,
 }
 
-impl Default for Options {
+impl Options {
     /// Default limits, a set that is being formed, no fail points.
-    fn default() -> Self {
+    pub fn new(secret: Secret) -> Self {
         Self {
+            secret,
             limits: Limits::default(),
             fresh: Standing::Voting,
             position: 0,

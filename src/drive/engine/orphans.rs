@@ -87,7 +87,7 @@ fn lists(shared: &Shared, register: &Register, data: DataId) -> Result<bool, Err
     for at in parts {
         let row = shared.read_log(at, Part::Row)?;
         listed |= row
-            .row(&shared.row_key)?
+            .row(&shared.log_keys)?
             .file_ids()
             .any(|file| file == data);
     }

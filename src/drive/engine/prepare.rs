@@ -98,7 +98,7 @@ impl Committer {
         }
         let crowded = !fresh || self.tree.may_hold(register.as_bytes(), hash);
         let head = head::encode_head(&row.head, fence.slot);
-        let key = &self.shared.row_key;
+        let key = &self.shared.log_keys.rows;
         let written = row::put_row(
             &mut self.pending.buffer,
             key,
@@ -168,8 +168,8 @@ impl Committer {
             None => {
                 let bytes = self.shared.read_log(held.value.at, Part::Row);
                 if let Ok(bytes) = &bytes
-                    && let Ok(here) = bytes.row(&self.shared.row_key)
-                    && (here.tail != &row.tail[..]
+                    && let Ok(here) = bytes.row(&self.shared.log_keys)
+                    && (here.tail() != &row.tail[..]
                         || !here.file_ids().eq(row.files.iter().copied()))
                 {
                     return taken;
@@ -294,7 +294,9 @@ impl Committer {
             return Err(Error::Full);
         }
         for write in writes {
-            entry::put_meta(&mut self.pending.buffer, &write.key, write.value.as_deref());
+            let key = &self.shared.log_keys.values;
+            let hidden = write.value.as_ref().map(|value| key.hide(value));
+            entry::put_meta(&mut self.pending.buffer, &write.key, hidden.as_deref());
             let change = match &write.value {
                 Some(value) => Change::Raw(keys::meta_value(value)),
                 None => Change::Remove,
@@ -348,7 +350,8 @@ impl Committer {
     fn take_away(&mut self, register: &Register, gone: &[Held], rest: &[Held], keep: &[DataId]) {
         for held in gone {
             let freed = Freed::of(held.value.at);
-            entry::put_drop(&mut self.pending.buffer, &held.key, freed);
+            let hidden = self.shared.log_keys.drops.hide(&held.key);
+            entry::put_drop(&mut self.pending.buffer, &hidden, freed);
             self.pending.effect(&[&held.key], Change::Remove);
             self.pending.freed.push(freed);
         }
@@ -434,7 +437,7 @@ impl Committer {
                 (_, Some(row)) => files.extend(row.files.iter().copied()),
                 (Placed::Parts, None) => {
                     let bytes = self.shared.read_log(held.value.at, Part::Row).ok()?;
-                    files.extend(bytes.row(&self.shared.row_key).ok()?.file_ids());
+                    files.extend(bytes.row(&self.shared.log_keys).ok()?.file_ids());
                 }
             }
         }

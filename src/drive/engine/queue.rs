@@ -12,6 +12,7 @@ use super::head::Location;
 use super::segment::Purpose;
 use crate::contract::{Commit, Committed, Discard, Error, Fence, MetaWrite};
 use crate::register::Register;
+use crate::sealing::MAC_LEN;
 
 /// Bytes of jobs taken into one batch, unless a single one is larger.
 const BATCH_BYTES: usize = 8 << 20;
@@ -78,13 +79,15 @@ impl Job {
             }
             Self::Meta(writes, _) => {
                 let bytes = |write: &MetaWrite| {
-                    32 + write.key.len() + write.value.as_ref().map_or(0, |value| value.len())
+                    32 + MAC_LEN
+                        + write.key.len()
+                        + write.value.as_ref().map_or(0, |value| value.len())
                 };
                 writes.iter().map(bytes).sum()
             }
             Self::Discard(discard, _) => {
                 let key = discard.register.as_bytes().len() + Register::ROW_LEN;
-                FENCE + discard.rows.len() * (key + 64)
+                FENCE + discard.rows.len() * (key + MAC_LEN + 64)
             }
             Self::Move(moves, _) => moves.iter().map(|row| row.bytes.len() + 16).sum(),
             Self::Raise(..)

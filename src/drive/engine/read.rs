@@ -244,19 +244,19 @@ impl Shared {
             Err(Error::Missing) => return Err(Refusal::Moved),
             Err(error) => return Err(error.into()),
         };
-        let entry = bytes.row(&self.row_key)?;
+        let entry = bytes.row(&self.log_keys)?;
         let head = value.head;
         // The index and the log must say the same of the row.
-        let same = entry.register == register
-            && (entry.born, entry.order) == (head.born, head.order)
-            && decode_head(entry.head, head.born, head.order) == Some((head, value.slot));
+        let same = entry.register() == register
+            && (entry.born(), entry.order()) == (head.born, head.order)
+            && decode_head(entry.head(), head.born, head.order) == Some((head, value.slot));
         if !same {
             return Err(FOREIGN_ROW.into());
         }
         let row = Row {
             head,
             files: entry.file_ids().collect(),
-            tail: Bytes::copy_from_slice(entry.tail),
+            tail: Bytes::copy_from_slice(entry.tail()),
         };
         let inline = (value.at.inline_len > 0).then(|| bytes.into_frame());
         Ok((Some(Arc::new(row)), inline))

@@ -1,38 +1,23 @@
 //! Rows as they lie in the log.
 
 use bytes::Bytes;
-use types::{DataId, DeploymentId, DriveId, Order};
+use types::{DataId, Order};
 
 use super::bytes::{Fields, len32};
 use super::entry::{ROW, begin_entry, end_entry};
 use super::head::{HEAD_LEN, Location};
 use crate::contract::Row;
 use crate::register::Register;
+use crate::sealing::Key;
 
 /// Where the part of a row's entry begins that its hash covers and that a move copies.
 const ROW_FIXED: usize = 24;
+/// Bytes from there on that are not encrypted: the lengths.
+const LENGTHS_LEN: usize = 16;
 /// Where a row's register begins.
 const ROW_REGISTER: usize = 168;
 /// Bytes of a row's hash.
 const HASH_LEN: usize = 32;
-
-/// The key under which a drive's rows are hashed. Not secret: it makes another drive's row fail.
-#[derive(Clone, Copy)]
-pub(super) struct RowKey([u8; 32]);
-
-impl RowKey {
-    /// The key of one drive.
-    pub(super) fn new(deployment: DeploymentId, drive: DriveId) -> Self {
-        let mut identity = [0; 32];
-        identity[..16].copy_from_slice(&deployment.to_bytes());
-        identity[16..].copy_from_slice(&drive.to_bytes());
-        Self(blake3::derive_key("sarsen drive log row v1", &identity))
-    }
-
-    fn hash(&self, bytes: &[u8]) -> [u8; HASH_LEN] {
-        *blake3::keyed_hash(&self.0, bytes).as_bytes()
-    }
-}
 
 /// Bytes of a segment that nobody needs any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +59,7 @@ pub(super) fn row_bytes(register: &Register, row: &Row, inline: Option<&Bytes>) 
 /// Appends a row. The frame is copied here and nowhere else.
 pub(super) fn put_row(
     out: &mut Vec<u8>,
-    key: &RowKey,
+    key: &Key,
     register: &Register,
     row: &Row,
     head: &[u8; HEAD_LEN],
@@ -101,7 +86,8 @@ pub(super) fn put_row(
         out.extend_from_slice(&file.to_bytes());
     }
     out.extend_from_slice(&row.tail);
-    let hash = key.hash(out.get(offset + ROW_FIXED..).unwrap_or_default());
+    let hashed = out.get_mut(offset + ROW_FIXED..).unwrap_or_default();
+    let hash = key.seal(hashed, LENGTHS_LEN, &[]);
     out.extend_from_slice(&hash);
     let row_len = len32(out.len() - offset);
     out.extend_from_slice(inline);
@@ -140,114 +126,138 @@ fn put_row_prefix(out: &mut Vec<u8>, replaces: Option<Freed>) {
 
 /// A row as it lies in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RowEntry<'b> {
+pub(super) struct SealedRow<'b> {
     /// What it replaced.
     pub(super) replaces: Option<Freed>,
-    /// When its version was born.
-    pub(super) born: Order,
-    /// Its order.
-    pub(super) order: Order,
-    /// Head and slot.
-    pub(super) head: &'b [u8; HEAD_LEN],
-    /// The register's bytes.
-    pub(super) register: &'b [u8],
-    /// The data ids of its files, 16 bytes each.
-    pub(super) files: &'b [u8],
-    /// The tail.
-    pub(super) tail: &'b [u8],
     /// To the end of its hash.
     pub(super) row_len: u32,
-    /// The frame; empty if there is none.
-    pub(super) inline: &'b [u8],
+    /// Of the frame behind that.
+    pub(super) inline_len: u32,
+    register_len: usize,
+    files_len: usize,
+    hashed: &'b [u8],
+    hash: &'b [u8],
 }
 
-impl<'b> RowEntry<'b> {
-    /// The row's index key.
-    pub(super) fn key(&self) -> Vec<u8> {
-        let mut key = Vec::with_capacity(self.register.len() + Register::ROW_LEN);
-        key.extend_from_slice(self.register);
-        key.extend(self.born.to_bytes().map(|byte| !byte));
-        key.extend(self.order.to_bytes().map(|byte| !byte));
-        key
-    }
-
-    /// The data ids of its files.
-    pub(super) fn file_ids(&self) -> impl Iterator<Item = DataId> + use<'b> {
-        let (ids, _) = self.files.as_chunks();
-        ids.iter().map(|id| DataId::from_bytes(*id))
-    }
-
-    /// Reads an entry that ends anywhere behind its frame.
+impl<'b> SealedRow<'b> {
+    /// Reads an entry that ends anywhere behind its hash.
     pub(super) fn decode(entry: &'b [u8]) -> Option<Self> {
-        let mut fields = Fields(entry.get(8..)?);
+        let mut fields = Fields(entry.get(8..).filter(|_| entry.first() == Some(&ROW))?);
         let freed = Freed {
             segment: fields.u64()?,
             bytes: fields.u32()?,
         };
-        fields.zeros(4)?;
+        // Zeros, which no hash covers.
+        fields.bytes(4)?;
         let register_len = usize::from(fields.u16()?);
         fields.zeros(2)?;
-        let (files, tail, inline) = (fields.len()?, fields.len()?, fields.len()?);
-        let born = Order::from_bytes(fields.array()?);
-        let order = Order::from_bytes(fields.array()?);
-        let head = fields.bytes(HEAD_LEN)?.first_chunk()?;
-        let register = fields.bytes(register_len)?;
-        let files = fields.bytes(files.checked_mul(16)?)?;
-        let tail = fields.bytes(tail)?;
-        fields.bytes(HASH_LEN)?;
-        let row_len = u32::try_from(entry.len() - fields.0.len()).ok()?;
-        let inline = fields.bytes(inline)?;
+        let (files_len, tail_len) = (fields.len()?.checked_mul(16)?, fields.len()?);
+        let inline_len = fields.u32()?;
+        let hash_at =
+            (ROW_REGISTER + register_len).checked_add(files_len.checked_add(tail_len)?)?;
         Some(Self {
             replaces: (freed.bytes > 0).then_some(freed),
-            born,
-            order,
-            head,
-            register,
-            files,
-            tail,
-            row_len,
-            inline,
+            row_len: u32::try_from(hash_at.checked_add(HASH_LEN)?).ok()?,
+            inline_len,
+            register_len,
+            files_len,
+            hashed: entry.get(ROW_FIXED..hash_at)?,
+            hash: entry.get(hash_at..hash_at + HASH_LEN)?,
         })
     }
 
-    /// Reads the row that a location led to, and checks its hash. `entry` holds the row's part
-    /// (the frame may be left out).
-    pub(super) fn verify(entry: &'b [u8], at: Location, key: &RowKey) -> Option<Self> {
-        let row_len = usize::try_from(at.row_len).ok()?;
-        let (hashed, hash) = entry.get(..row_len)?.split_last_chunk::<HASH_LEN>()?;
-        if key.hash(hashed.get(ROW_FIXED..)?) != *hash || entry.first() != Some(&ROW) {
-            return None;
+    /// Where it is, if its entry begins there.
+    pub(super) fn location(&self, segment: u64, offset: u32) -> Location {
+        Location {
+            segment,
+            offset,
+            row_len: self.row_len,
+            inline_len: self.inline_len,
         }
-        let has_inline = entry.len() > row_len;
-        let row = match has_inline {
-            true => Self::decode(entry)?,
-            false => Self::decode_without_frame(entry)?,
-        };
-        (row.row_len == at.row_len).then_some(row)
     }
 
-    fn decode_without_frame(entry: &'b [u8]) -> Option<Self> {
-        let mut fields = Fields(entry.get(24..)?);
-        let register = usize::from(fields.u16()?);
-        fields.zeros(2)?;
-        let (files, tail) = (fields.len()?, fields.len()?);
-        let mut fields = Fields(entry.get(ROW_REGISTER..)?);
-        let register = fields.bytes(register)?;
-        let files = fields.bytes(files.checked_mul(16)?)?;
-        let tail = fields.bytes(tail)?;
-        fields.bytes(HASH_LEN)?;
-        let mut orders = Fields(entry.get(40..)?);
-        Some(Self {
-            replaces: None,
-            born: Order::from_bytes(orders.array()?),
-            order: Order::from_bytes(orders.array()?),
-            head: orders.bytes(HEAD_LEN)?.first_chunk()?,
-            register,
-            files,
-            tail,
-            row_len: u32::try_from(entry.len() - fields.0.len()).ok()?,
-            inline: &[],
-        })
+    /// The row, if its hash is right.
+    pub(super) fn verify(&self, key: &Key) -> Option<RowEntry> {
+        let mut row = self.copy();
+        let sound = key.open(&mut row.bytes, LENGTHS_LEN, &[], self.hash);
+        sound.then_some(row)
+    }
+
+    /// The row, of a batch whose checksum was right.
+    pub(super) fn open(&self, key: &Key) -> RowEntry {
+        let mut row = self.copy();
+        key.turn(&mut row.bytes, LENGTHS_LEN, self.hash);
+        row
+    }
+
+    fn copy(&self) -> RowEntry {
+        let files_at = ROW_REGISTER + self.register_len;
+        RowEntry {
+            bytes: self.hashed.to_vec(),
+            files_at,
+            tail_at: files_at + self.files_len,
+        }
+    }
+}
+
+/// What a row says.
+pub(super) struct RowEntry {
+    /// What its hash covers.
+    bytes: Vec<u8>,
+    /// From the entry's beginning, as FORMAT.md counts.
+    files_at: usize,
+    tail_at: usize,
+}
+
+impl RowEntry {
+    /// When its version was born.
+    pub(super) fn born(&self) -> Order {
+        Order::from_bytes(*self.field(40))
+    }
+
+    /// Its order.
+    pub(super) fn order(&self) -> Order {
+        Order::from_bytes(*self.field(56))
+    }
+
+    /// Head and slot.
+    pub(super) fn head(&self) -> &[u8; HEAD_LEN] {
+        self.field(72)
+    }
+
+    /// The register's bytes.
+    pub(super) fn register(&self) -> &[u8] {
+        self.between(ROW_REGISTER, self.files_at)
+    }
+
+    /// The data ids of its files.
+    pub(super) fn file_ids(&self) -> impl Iterator<Item = DataId> {
+        let (ids, _) = self.between(self.files_at, self.tail_at).as_chunks();
+        ids.iter().map(|id| DataId::from_bytes(*id))
+    }
+
+    /// The tail.
+    pub(super) fn tail(&self) -> &[u8] {
+        self.between(self.tail_at, ROW_FIXED + self.bytes.len())
+    }
+
+    /// The row's index key.
+    pub(super) fn key(&self) -> Vec<u8> {
+        let mut key = Vec::with_capacity(self.register().len() + Register::ROW_LEN);
+        key.extend_from_slice(self.register());
+        key.extend(self.born().to_bytes().map(|byte| !byte));
+        key.extend(self.order().to_bytes().map(|byte| !byte));
+        key
+    }
+
+    fn field<const LEN: usize>(&self, at: usize) -> &[u8; LEN] {
+        let field = self.between(at, at + LEN).first_chunk();
+        field.expect("no row is shorter than its fixed part")
+    }
+
+    fn between(&self, from: usize, to: usize) -> &[u8] {
+        let bytes = self.bytes.get(from - ROW_FIXED..to - ROW_FIXED);
+        bytes.unwrap_or_default()
     }
 }
 
@@ -260,11 +270,12 @@ mod tests {
     use super::*;
     use types::{BucketId, ObjectKey, Slot};
 
-    fn key() -> RowKey {
-        RowKey::new(
-            DeploymentId::from_bytes([1; 16]),
-            DriveId::from_bytes([2; 16]),
-        )
+    fn key() -> Key {
+        crate::sealing::tests::keys(1, 2).of("rows")
+    }
+
+    fn verified(entry: &[u8]) -> Option<RowEntry> {
+        SealedRow::decode(entry)?.verify(&key())
     }
 
     #[test]
@@ -296,34 +307,24 @@ mod tests {
         let Some((Entry::Row(read), [])) = take(&entry) else {
             panic!("a row")
         };
-        assert_eq!(read.key(), register.row_key(row.head.born, row.head.order));
-        assert_eq!((read.replaces, read.inline), (Some(freed), &frame[..]));
-        assert_eq!(read.file_ids().collect::<Vec<_>>(), row.files.to_vec());
-        let at = Location {
-            segment: 1,
-            offset: u32::try_from(written.offset).unwrap(),
-            row_len: written.row_len,
-            inline_len: written.inline_len,
-        };
-        let row_part = &entry[..written.row_len as usize];
-        let without = RowEntry::verify(row_part, at, &key()).unwrap();
-        assert_eq!(
-            (without.tail, without.register),
-            (&row.tail[..], register.as_bytes())
-        );
-        let whole = &entry[..written.row_len as usize + 100];
-        assert_eq!(
-            RowEntry::verify(whole, at, &key()).unwrap().inline,
-            &frame[..]
-        );
+        assert_eq!((read.replaces, read.inline_len), (Some(freed), 100));
+        let at = read.location(1, 16);
+        let (row_part, behind) = entry.split_at(written.row_len as usize);
+        assert_eq!(behind[..100], frame);
+        assert!(!row_part.windows(4).any(|bytes| bytes == b"tail"));
+        for read in [read.open(&key()), verified(row_part).unwrap()] {
+            assert_eq!(read.key(), register.row_key(row.head.born, row.head.order));
+            assert_eq!((read.head(), read.tail()), (&head, &row.tail[..]));
+            assert_eq!(read.file_ids().collect::<Vec<_>>(), row.files.to_vec());
+        }
         for flip in ROW_FIXED..row_part.len() {
-            let mut bad = whole.to_vec();
+            let mut bad = entry.clone();
             bad[flip] ^= 4;
-            assert!(RowEntry::verify(&bad, at, &key()).is_none(), "byte {flip}");
-            assert!(RowEntry::verify(&bad[..row_part.len()], at, &key()).is_none());
+            assert!(verified(&bad).is_none(), "byte {flip}");
+            assert!(verified(&bad[..row_part.len()]).is_none());
         }
         let mut moved = Vec::new();
-        let again = put_moved(&mut moved, whole, at);
+        let again = put_moved(&mut moved, &entry[..row_part.len() + 100], at);
         assert_eq!(
             (again.row_len, again.inline_len),
             (at.row_len, at.inline_len)
@@ -332,11 +333,6 @@ mod tests {
             panic!("a row")
         };
         assert_eq!(read.replaces, Some(Freed::of(at)));
-        assert_eq!(
-            RowEntry::verify(&moved[..whole.len()], at, &key())
-                .unwrap()
-                .tail,
-            b"tail of it"
-        );
+        assert_eq!(verified(&moved).unwrap().tail(), b"tail of it");
     }
 }

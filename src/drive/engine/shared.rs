@@ -16,7 +16,7 @@ use super::keys;
 use super::log::Position;
 use super::manifest::SegmentState;
 use super::queue::Queue;
-use super::row::{RowEntry, RowKey};
+use super::row::{RowEntry, SealedRow};
 use super::segment::{SPARES, Segment, Segments};
 use super::settled::Settled;
 use super::stats::Counters;
@@ -27,6 +27,7 @@ use crate::fault::from_io_read;
 use crate::files::{Root, ShardFiles, Space};
 use crate::index::{Access, RunSeal};
 use crate::now::read_now;
+use crate::sealing::{Key, Keys};
 
 /// Everything about an open drive that more than one thread needs.
 pub(super) struct Shared {
@@ -42,8 +43,8 @@ pub(super) struct Shared {
     pub(super) tree: RwLock<Arc<Tree>>,
     /// Keys of its runs.
     pub(super) seal: RunSeal,
-    /// Key of its rows.
-    pub(super) row_key: RowKey,
+    /// Keys of its log.
+    pub(super) log_keys: LogKeys,
     /// The durable fences, by slot.
     pub(super) fences: Vec<AtomicU64>,
     /// What is settled, as far as this drive was told.
@@ -70,6 +71,28 @@ pub(super) struct Shared {
     pub(super) doomed: Mutex<BTreeSet<(DataId, u32)>>,
     /// Files that are being read.
     pub(super) held: Held,
+}
+
+/// The keys of what has a name in the log.
+#[derive(Clone)]
+pub(super) struct LogKeys {
+    /// Of rows.
+    pub(super) rows: Key,
+    /// Of the index keys of those that are dropped.
+    pub(super) drops: Key,
+    /// Of values of the small store.
+    pub(super) values: Key,
+}
+
+impl LogKeys {
+    /// Those of one drive.
+    pub(super) fn new(keys: &Keys) -> Self {
+        Self {
+            rows: keys.of("sarsen drive log row v1"),
+            drops: keys.of("sarsen drive log drop v2"),
+            values: keys.of("sarsen drive log value v2"),
+        }
+    }
 }
 
 /// A table that no entry goes to any more, and what was true when it ended.
@@ -177,8 +200,10 @@ pub(super) struct RowBytes {
 
 impl RowBytes {
     /// The row; its hash is checked.
-    pub(super) fn row(&self, key: &RowKey) -> Result<RowEntry<'_>, Error> {
-        RowEntry::verify(&self.bytes, self.at, key).ok_or(Error::Corrupt("row has a wrong hash"))
+    pub(super) fn row(&self, keys: &LogKeys) -> Result<RowEntry, Error> {
+        let sealed = SealedRow::decode(&self.bytes).filter(|row| row.row_len == self.at.row_len);
+        let row = sealed.and_then(|row| row.verify(&keys.rows));
+        row.ok_or(Error::Corrupt("row has a wrong hash"))
     }
 
     /// All of its bytes, given away.

@@ -17,6 +17,7 @@ use crate::contract::{
 };
 use crate::files::{Scratch, format};
 use crate::register::Register;
+use crate::sealing::tests::secret;
 use crate::suite::{Subject, conformance};
 
 pub(super) const SLOT: u16 = 3;
@@ -35,12 +36,12 @@ pub(super) fn identity() -> Identity {
 pub(super) fn formatted() -> Scratch {
     let scratch = Scratch::new();
     let geometry = Geometry::new(2, 2).unwrap();
-    format(scratch.path(), &identity(), geometry).unwrap();
+    format(scratch.path(), &identity(), geometry, &secret(), None).unwrap();
     scratch
 }
 
 pub(super) fn opened(path: &Path) -> LocalDrive {
-    LocalDrive::open(path, &identity(), &Options::default()).unwrap()
+    LocalDrive::open(path, &identity(), &Options::new(secret())).unwrap()
 }
 
 pub(super) fn runtime() -> tokio::runtime::Runtime {
@@ -246,7 +247,7 @@ fn a_log_goes_on_behind_what_its_seat_reached() {
     drive.abandon();
     let options = Options {
         position: 1_003,
-        ..Options::default()
+        ..Options::new(secret())
     };
     let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
     assert_eq!(drive.status(), Status::Online);
@@ -262,7 +263,7 @@ fn a_drive_that_joins_says_so_until_it_votes() {
     let scratch = formatted();
     let joining = Options {
         fresh: super::Standing::Joining,
-        ..Options::default()
+        ..Options::new(secret())
     };
     let open = || LocalDrive::open(scratch.path(), &identity(), &joining).unwrap();
     let drive = open();
@@ -311,7 +312,7 @@ fn the_name_of_a_file_that_is_there_already_is_synced_with_its_row() {
     );
     let options = Options {
         failpoints: counted.clone(),
-        ..Options::default()
+        ..Options::new(secret())
     };
     let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
     runtime().block_on(async {
@@ -344,5 +345,30 @@ fn entries_that_no_segment_could_hold_are_refused() {
         assert!(drive.meta_write(vec![write]).await.is_err());
         put(&drive, "large", 2, 11 << 20).await;
         assert_eq!(sequences(&drive, "large").await, [2]);
+    });
+}
+
+/// A scrub keeps the name at which it stands there.
+#[test]
+fn values_of_the_small_store_are_sealed_and_open_with_the_secret_alone() {
+    let (scratch, name) = (formatted(), Bytes::from_static(b"name"));
+    let value = Bytes::from_static(b"telltale");
+    runtime().block_on(async {
+        let write = MetaWrite {
+            key: name.clone(),
+            value: Some(value.clone()),
+        };
+        opened(scratch.path())
+            .meta_write(vec![write])
+            .await
+            .unwrap();
+        let log = std::fs::read(scratch.path().join("index/log/0000000000000001.log")).unwrap();
+        let has = |word: &[u8]| log[..1 << 16].windows(word.len()).any(|it| it == word);
+        assert!(has(&name) && !has(&value));
+        let other = Options::new(crate::Secret::new(&[1; 32]));
+        let refused = LocalDrive::open(scratch.path(), &identity(), &other).err();
+        assert!(matches!(refused, Some(Error::Offline(why)) if why.contains("another secret")));
+        let found = opened(scratch.path()).meta_scan(name.clone()).await;
+        assert_eq!(found.unwrap(), [(name, value)]);
     });
 }

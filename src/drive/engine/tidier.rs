@@ -344,7 +344,7 @@ fn replace(
 ) -> Result<(), Error> {
     let entries = metas.iter().map(|run| run.entries).sum();
     let (id, path) = keeper.new_run();
-    let written = RunWriter::create(&path, id, keeper.shared.seal, entries).and_then(write);
+    let written = RunWriter::create(&path, id, &keeper.shared.seal, entries).and_then(write);
     let opened = written.and_then(|meta| Ok((keeper.open_run(&path, &meta)?, meta)));
     if opened.is_err() {
         // What is left of it is removed at the next start if it cannot be now.
@@ -445,7 +445,7 @@ fn collect_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
             continue;
         };
         let row = match shared.read_log(at, Part::Whole) {
-            Ok(row) => row.row(&shared.row_key).map(drop).map(|()| row),
+            Ok(row) => row.row(&shared.log_keys).map(drop).map(|()| row),
             Err(error) => Err(error),
         };
         let row = match row {
@@ -495,13 +495,8 @@ fn collect_in_order(shared: &Shared, id: u64) -> Result<(), Error> {
             let (entry, after) =
                 entry::take(rest).ok_or(Error::Corrupt("an entry of the log does not parse"))?;
             if let Entry::Row(row) = entry {
-                let location = Location {
-                    segment: id,
-                    offset: u32::try_from(offset).unwrap_or(u32::MAX),
-                    row_len: row.row_len,
-                    inline_len: super::bytes::len32(row.inline.len()),
-                };
-                let key = row.key();
+                let location = row.location(id, u32::try_from(offset).unwrap_or(u32::MAX));
+                let key = row.open(&shared.log_keys.rows).key();
                 if is_current(shared, &key, location)? {
                     let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
                     bytes += len;

@@ -96,8 +96,9 @@ fn open(root: &Path, place: u8) -> LocalDrive {
     };
     let path = root.join(place.to_string());
     let geometry = Geometry::new(2, 2).expect("2+2 is a geometry");
-    drive::format(&path, &identity, geometry).expect("an empty directory");
-    LocalDrive::open(&path, &identity, &Options::default()).expect("a drive")
+    let secret = drive::Secret::new(&[7; 32]);
+    drive::format(&path, &identity, geometry, &secret, None).expect("an empty directory");
+    LocalDrive::open(&path, &identity, &Options::new(secret)).expect("a drive")
 }
 
 /// One object on all drives; answered by all.

@@ -162,10 +162,11 @@ fn open_drive(directory: &Path, place: u8) -> Result<LocalDrive, Failure> {
         set: 0,
         place,
     };
+    let secret = drive::Secret::new(&[7; 32]);
     if !path.exists() {
-        drive::format(&path, &identity, Geometry::new(2, 2)?)?;
+        drive::format(&path, &identity, Geometry::new(2, 2)?, &secret, None)?;
     }
-    Ok(LocalDrive::open(&path, &identity, &Options::default())?)
+    Ok(LocalDrive::open(&path, &identity, &Options::new(secret))?)
 }
 
 /// One object: a frame for each drive and block, then all files synced at once.

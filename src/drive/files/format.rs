@@ -12,8 +12,10 @@ use types::Geometry;
 use super::entries;
 use super::identity::{self, Formatted};
 use super::inspect::{self, Found, IDENTITY_NEW, INDEX, SHARDS, TMP, TMP_FAN_OUT};
+use super::note::Note;
 use super::probe;
 use crate::contract::Identity;
+use crate::sealing::Secret;
 
 /// Why a directory was not made a drive. Each is one line for an operator.
 #[derive(Debug, thiserror::Error)]
@@ -50,13 +52,15 @@ pub enum FormatError {
     },
 }
 
-/// Makes the directory at `path`, which may be missing but not hold anything, a drive. Durable
-/// on return. A crash on the way leaves a directory that [`inspect`](crate::inspect) still calls
+/// Makes the directory at `path`, which may be missing but not hold anything, a drive that opens with `secret` alone, and has `share` as its
+/// [`Note::Share`]. Durable on return. A crash on the way leaves a directory that [`inspect`](crate::inspect) still calls
 /// empty, so that the next start does it again.
 pub fn format(
     path: &Path,
     identity: &Identity,
     geometry: Geometry,
+    secret: &Secret,
+    share: Option<&[u8]>,
 ) -> Result<Formatted, FormatError> {
     let io = |source: io::Error| FormatError::Io {
         path: path.to_owned(),
@@ -71,7 +75,7 @@ pub fn format(
     lock(&root).map_err(|_| FormatError::InUse {
         path: path.to_owned(),
     })?;
-    let formatted = format_locked(path, &root, identity, geometry);
+    let formatted = format_locked(path, &root, identity, geometry, secret, share);
     unlock(&root);
     let formatted = formatted?;
     sync_parent(path).map_err(io)?;
@@ -83,6 +87,8 @@ fn format_locked(
     root: &OwnedFd,
     identity: &Identity,
     geometry: Geometry,
+    secret: &Secret,
+    share: Option<&[u8]>,
 ) -> Result<Formatted, FormatError> {
     let path = || path.to_owned();
     let io = |errno: Errno| FormatError::Io {
@@ -111,7 +117,9 @@ fn format_locked(
         identity: identity.clone(),
         geometry,
         mounted,
+        check: Some(secret.check(identity)),
     };
+    Note::Share.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;
     Ok(formatted)
 }
@@ -227,15 +235,11 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::files::identity::tests::sample;
+    use crate::files::identity::tests::{format_at, sample};
     use crate::files::inspect::inspect;
     use crate::files::scratch::Scratch;
 
     type Change = fn(&Path);
-
-    fn format_at(path: &Path) -> Result<Formatted, FormatError> {
-        format(path, &sample().identity, sample().geometry)
-    }
 
     #[test]
     fn a_formatted_directory_says_who_it_is() {

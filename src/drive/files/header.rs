@@ -3,7 +3,6 @@
 use types::{DataId, DeploymentId, DriveId};
 
 use crate::contract::{Error, Identity};
-use crate::register::Register;
 
 /// Bytes of the header; the frames follow. One block, so that frames stay aligned with the file.
 pub(super) const HEADER_LEN: usize = 4096;
@@ -23,8 +22,8 @@ pub(super) struct Header {
     pub(super) drive: DriveId,
     /// Whose bytes.
     pub(super) data: DataId,
-    /// The register whose row refers to it, or will.
-    pub(super) register: Register,
+    /// The register whose row refers to it, or will: hidden.
+    pub(super) register: Vec<u8>,
     /// Bytes of frames after the header; the file ends there.
     pub(super) frames_len: u64,
 }
@@ -34,7 +33,7 @@ impl Header {
     pub(super) fn new(
         identity: &Identity,
         data: DataId,
-        register: Register,
+        register: Vec<u8>,
         frames_len: u64,
     ) -> Self {
         Self {
@@ -50,7 +49,7 @@ impl Header {
     /// frames' length (8), register, zeros, hash of all before it (32). Big endian. `None` if the
     /// register is too long to fit, which no legal key makes it.
     pub(super) fn encode(&self) -> Option<[u8; HEADER_LEN]> {
-        let register = self.register.as_bytes();
+        let register = &self.register;
         if register.len() > REGISTER_LEN_MAX {
             return None;
         }
@@ -92,11 +91,7 @@ impl Header {
         let drive = DriveId::from_bytes(fields.take()?);
         let data = DataId::from_bytes(fields.take()?);
         let frames_len = u64::from_be_bytes(fields.take()?);
-        let register = fields
-            .0
-            .get(..register_len)
-            .and_then(Register::from_bytes)
-            .ok_or(DAMAGED)?;
+        let register = fields.0.get(..register_len).ok_or(DAMAGED)?.to_vec();
         Ok(Self {
             deployment,
             drive,
@@ -129,13 +124,11 @@ fn hash(body: &[u8]) -> blake3::Hash {
 
 #[cfg(test)]
 mod tests {
-    use types::{BucketId, ObjectKey};
-
     use super::*;
     use crate::files::identity::tests::sample;
 
     fn header(key: &str) -> Header {
-        let register = Register::object(BucketId::from_u64(7), &ObjectKey::parse(key).unwrap());
+        let register = key.as_bytes().to_vec();
         Header::new(
             &sample().identity,
             DataId::from_bytes([3; 16]),
@@ -182,10 +175,6 @@ mod tests {
         assert!(matches!(reseal(9, 2), Error::Corrupt(why) if why.contains("format")));
         assert_eq!(
             reseal(10, 0xff),
-            Error::Corrupt("shard file header is damaged")
-        );
-        assert_eq!(
-            reseal(REGISTER_AT + 8, 9),
             Error::Corrupt("shard file header is damaged")
         );
     }

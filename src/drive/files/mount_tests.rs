@@ -4,11 +4,12 @@ use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
-use super::identity::tests::sample;
+use super::identity::tests::{format_at, sample};
 use super::mounted::{Mounted, run};
-use super::{Access, Found, Root, Scratch, ShardFiles, format, inspect};
+use super::{Access, Found, Root, Scratch, ShardFiles, inspect};
 use crate::contract::Error;
 use crate::register::Register;
+use crate::sealing::tests::keys;
 
 /// The size of the file systems.
 const SIZE: &str = "2m";
@@ -23,7 +24,7 @@ fn a_mount_is_told_from_the_directory_below_it() {
         return;
     };
     assert_eq!(inspect(mounted.path()), Found::Empty { mounted: true });
-    let formatted = format(mounted.path(), &sample().identity, sample().geometry).unwrap();
+    let formatted = format_at(mounted.path()).unwrap();
     assert!(formatted.mounted);
     assert_eq!(inspect(mounted.path()), Found::Formatted(formatted.clone()));
     let copy = Scratch::new();
@@ -48,12 +49,12 @@ fn a_full_drive_is_full_and_keeps_no_partial_file() {
     let Some(mounted) = Mounted::new(SIZE) else {
         return;
     };
-    format(mounted.path(), &sample().identity, sample().geometry).unwrap();
+    format_at(mounted.path()).unwrap();
     let root = Root::open(mounted.path(), &sample().identity).unwrap();
-    let files = ShardFiles::open(&root).unwrap();
+    let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     let mut buffer = AlignedBuffer::new(64 * 1024);
     let mut file = files
-        .create(DataId::from_bytes([1; 16]), register())
+        .create(DataId::from_bytes([1; 16]), &register())
         .unwrap();
     let frames = [Bytes::from(vec![7; 100_000])];
     let error = loop {
@@ -73,12 +74,12 @@ fn a_drive_mounted_read_only_opens_and_serves_reads() {
     let Some(mounted) = Mounted::new(SIZE) else {
         return;
     };
-    let formatted = format(mounted.path(), &sample().identity, sample().geometry).unwrap();
+    let formatted = format_at(mounted.path()).unwrap();
     let data = DataId::from_bytes([1; 16]);
     {
         let root = Root::open(mounted.path(), &sample().identity).unwrap();
-        let files = ShardFiles::open(&root).unwrap();
-        let file = files.create(data, register()).unwrap();
+        let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
+        let file = files.create(data, &register()).unwrap();
         files
             .finish(
                 file,
@@ -97,9 +98,12 @@ fn a_drive_mounted_read_only_opens_and_serves_reads() {
         (root.access(), root.is_read_only()),
         (Access::ReadOnly, Ok(true))
     );
-    let files = ShardFiles::open(&root).unwrap();
+    let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     assert_eq!(files.read(data, 1, 0, 6).unwrap(), "frames");
-    assert_eq!(files.create(data, register()).unwrap_err(), Error::ReadOnly);
+    assert_eq!(
+        files.create(data, &register()).unwrap_err(),
+        Error::ReadOnly
+    );
     assert_eq!(files.remove(data, 1), Err(Error::ReadOnly));
     drop((files, root));
     assert!(run("mount", &["-o", "remount,rw"], mounted.path()));

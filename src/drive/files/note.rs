@@ -23,16 +23,19 @@ pub enum Note {
     Pledge,
     /// The numbers of nodes and pools.
     Layout,
+    /// This drive's share of the cluster secret, without which no drive is opened.
+    Share,
 }
 
 impl Note {
-    const ALL: [Self; 2] = [Self::Pledge, Self::Layout];
+    const ALL: [Self; 3] = [Self::Pledge, Self::Layout, Self::Share];
 
     /// Its file, and the same while it is being written.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Pledge => ("sarsen.pledge", "sarsen.pledge.new"),
             Self::Layout => ("sarsen.layout", "sarsen.layout.new"),
+            Self::Share => ("sarsen.share", "sarsen.share.new"),
         }
     }
 
@@ -40,16 +43,21 @@ impl Note {
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         super::format::create_directories(path)?;
         let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
+        Ok(self.set(&root, Some(bytes))?)
+    }
+
+    /// Makes it these bytes, or gone.
+    pub(super) fn set(self, root: &OwnedFd, bytes: Option<&[u8]>) -> Result<(), Errno> {
         let (name, new) = self.names();
-        let replaced = || {
-            remove(&root, new)?;
-            let file = entries::create_file(&root, new, OFlags::empty())?;
-            entries::write_all(&file, bytes, 0)?;
-            rustix::fs::fsync(&file)?;
-            rustix::fs::renameat(&root, new, &root, name)?;
-            rustix::fs::fsync(&root)
+        remove(root, new)?;
+        let Some(bytes) = bytes else {
+            return remove(root, name);
         };
-        Ok(replaced()?)
+        let file = entries::create_file(root, new, OFlags::empty())?;
+        entries::write_all(&file, bytes, 0)?;
+        rustix::fs::fsync(&file)?;
+        rustix::fs::renameat(root, new, root, name)?;
+        rustix::fs::fsync(root)
     }
 
     /// The note in the directory at `path`, if there is one.
@@ -66,7 +74,7 @@ impl Note {
     /// Takes it away.
     pub fn remove(self, path: &Path) -> io::Result<()> {
         match open_root(path) {
-            Ok(root) => Ok(remove(&root, self.names().0)?),
+            Ok(root) => Ok(self.set(&root, None)?),
             Err(_) => Ok(()),
         }
     }

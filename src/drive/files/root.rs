@@ -190,14 +190,14 @@ mod tests {
     use types::{DeploymentId, DriveId};
 
     use super::*;
-    use crate::files::identity::tests::sample;
+    use crate::files::identity::tests::{format_at, sample};
     use crate::files::scratch::Scratch;
 
     type Change = fn(&Path);
 
     fn formatted() -> Scratch {
         let scratch = Scratch::new();
-        format::format(scratch.path(), &sample().identity, sample().geometry).unwrap();
+        format_at(scratch.path()).unwrap();
         scratch
     }
 

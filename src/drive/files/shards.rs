@@ -25,6 +25,7 @@ use crate::failpoint::Failpoints;
 use crate::fault::{from_errno, from_read};
 use crate::now::read_now;
 use crate::register::Register;
+use crate::sealing::{Key, Keys};
 
 /// Descriptors kept open for reading, per drive.
 const OPEN_FILES_MAX: usize = 256;
@@ -32,9 +33,10 @@ const OPEN_FILES_MAX: usize = 256;
 const OPEN_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The shard files of one drive. All methods block as long as the disk does.
-#[derive(Debug)]
 pub(crate) struct ShardFiles {
     identity: Identity,
+    // Hides the registers in headers.
+    key: Key,
     shards: OwnedFd,
     // Empty on a drive that takes no writes.
     tmp: Vec<Arc<OwnedFd>>,
@@ -62,7 +64,7 @@ pub(crate) struct Published {
 
 impl ShardFiles {
     /// The shard files of an open drive. What was staged and never committed before is removed.
-    pub(crate) fn open(root: &Root) -> Result<Self, Error> {
+    pub(crate) fn open(root: &Root, keys: &Keys) -> Result<Self, Error> {
         let shards = entries::open_directory(root.directory(), SHARDS).map_err(from_errno)?;
         let tmp = match root.access() {
             Access::Writable => empty_tmp(root).map_err(from_errno)?,
@@ -70,6 +72,7 @@ impl ShardFiles {
         };
         Ok(Self {
             identity: root.formatted().identity.clone(),
+            key: keys.of("sarsen shard file register v2"),
             shards,
             tmp,
             open_files: OpenFiles::new(OPEN_FILES_MAX, OPEN_AGE_MAX),
@@ -86,12 +89,17 @@ impl ShardFiles {
     }
 
     /// Begins a file for `data`. Invisible, and gone after a crash.
-    pub(crate) fn create(&self, data: DataId, register: Register) -> Result<StageFile, Error> {
+    pub(crate) fn create(&self, data: DataId, register: &Register) -> Result<StageFile, Error> {
         self.with_descriptors(|| {
             let [.., last] = data.to_bytes();
             let tmp = self.tmp.get(usize::from(last % TMP_FAN_OUT));
             let tmp = tmp.ok_or(Errno::ROFS)?;
-            StageFile::create(tmp, &self.identity, data, register.clone())
+            StageFile::create(
+                tmp,
+                &self.identity,
+                data,
+                self.key.hide(register.as_bytes()),
+            )
         })
         .map_err(from_errno)
     }
@@ -304,6 +312,13 @@ impl ShardFiles {
         };
         check_len(&open)?;
         Ok((open, header))
+    }
+
+    /// The register that a header names.
+    pub(super) fn register_of(&self, header: &Header) -> Result<Register, Error> {
+        let register = self.key.show(&header.register);
+        let register = register.and_then(|register| Register::from_bytes(&register));
+        register.ok_or(Error::Corrupt("shard file names no register"))
     }
 
     #[cfg(test)]

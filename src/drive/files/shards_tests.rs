@@ -9,13 +9,14 @@ use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
-use super::identity::tests::sample;
+use super::identity::tests::{format_at, sample};
 use super::open_files::OpenFile;
 use super::shards::read_frames;
 use super::{Root, Scratch, ShardFiles, format};
 use crate::contract::Error;
 use crate::fault::UNREADABLE;
 use crate::register::Register;
+use crate::sealing::tests::{keys, secret};
 
 const BUFFER_LEN: usize = 64 * 1024;
 const HEADER_LEN: usize = 4096;
@@ -41,9 +42,9 @@ fn content(len: usize) -> Vec<u8> {
 impl Fixture {
     fn new() -> Self {
         let scratch = Scratch::new();
-        format(scratch.path(), &sample().identity, sample().geometry).unwrap();
+        format_at(scratch.path()).unwrap();
         let root = Root::open(scratch.path(), &sample().identity).unwrap();
-        let files = ShardFiles::open(&root).unwrap();
+        let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
         Self {
             scratch,
             files,
@@ -53,7 +54,7 @@ impl Fixture {
 
     fn stage(&self, number: u8, appends: &[&[u8]], last: &[u8]) {
         let mut buffer = AlignedBuffer::new(BUFFER_LEN);
-        let mut file = self.files.create(data(number), register()).unwrap();
+        let mut file = self.files.create(data(number), &register()).unwrap();
         for frames in appends {
             file.append(&[Bytes::copy_from_slice(frames)], &mut buffer)
                 .unwrap();
@@ -99,7 +100,7 @@ fn frames_that_lie_in_memory_as_in_their_file_are_the_same_in_it() {
     let lens = [30_032, 4096, 70_000, 5, 4091, 8192, 1, 40_000];
     let mut buffer = AlignedBuffer::new(BUFFER_LEN);
     for (number, skew) in [(1, 0), (2, 1), (3, 4095)] {
-        let mut file = fixture.files.create(data(number), register()).unwrap();
+        let mut file = fixture.files.create(data(number), &register()).unwrap();
         let mut expected = Vec::new();
         for pair in lens.chunks(2) {
             let mut frames = Vec::new();
@@ -141,7 +142,7 @@ fn frames_of_any_length_read_back_also_after_reopening() {
     } = fixture;
     drop((files, root));
     let root = Root::open(scratch.path(), &sample().identity).unwrap();
-    let files = ShardFiles::open(&root).unwrap();
+    let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     let fixture = Fixture {
         scratch,
         files,
@@ -150,7 +151,7 @@ fn frames_of_any_length_read_back_also_after_reopening() {
     for (number, len) in (0u8..).zip(lens) {
         assert_eq!(fixture.read_all(number).unwrap(), content(len));
         let (_, header) = fixture.files.check((data(number), 1)).unwrap();
-        assert_eq!(header.register, register());
+        assert_eq!(fixture.files.register_of(&header), Ok(register()));
         assert_eq!(
             fs::metadata(fixture.path(number)).unwrap().len() as usize,
             HEADER_LEN + len
@@ -182,7 +183,7 @@ fn however_the_frames_are_cut_the_file_is_the_same() {
 fn what_is_not_finished_or_not_committed_leaves_nothing() {
     let fixture = Fixture::new();
     let mut buffer = AlignedBuffer::new(BUFFER_LEN);
-    let mut file = fixture.files.create(data(1), register()).unwrap();
+    let mut file = fixture.files.create(data(1), &register()).unwrap();
     file.append(&[content(100_000).into()], &mut buffer)
         .unwrap();
     assert_eq!(fixture.tmp_names(), 1);
@@ -209,7 +210,7 @@ fn what_is_not_finished_or_not_committed_leaves_nothing() {
     assert_eq!(fixture.tmp_names(), 0, "stale");
 
     fs::write(fixture.scratch.path().join("tmp/a/left"), b"by a crash").unwrap();
-    ShardFiles::open(&fixture.root).unwrap();
+    ShardFiles::open(&fixture.root, &keys(1, 2)).unwrap();
     assert_eq!(fixture.tmp_names(), 0, "emptied at start");
 }
 
@@ -323,9 +324,16 @@ fn files_of_other_drives_and_other_data_are_corrupt() {
     let mut identity = sample().identity;
     identity.drive = types::DriveId::from_bytes([0xee; 16]);
     let foreign = Scratch::new();
-    format(foreign.path(), &identity, sample().geometry).unwrap();
+    format(
+        foreign.path(),
+        &identity,
+        sample().geometry,
+        &secret(),
+        None,
+    )
+    .unwrap();
     let root = Root::open(foreign.path(), &identity).unwrap();
-    let foreign_files = ShardFiles::open(&root).unwrap();
+    let foreign_files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     let theirs = foreign.path().join(format!("shards/03/{}.1", data(3)));
     fs::copy(other.publish(3, b"three"), theirs).unwrap();
     let error = foreign_files.read(data(3), 1, 0, 5).unwrap_err();

@@ -26,7 +26,6 @@ pub(super) const THREADS_MAX: usize = 4;
 const QUEUED_KIB_MAX: u32 = 8 << 10;
 
 /// Begins stages on one drive. Dropping it lets what is queued be written.
-#[derive(Debug)]
 pub(crate) struct Stages {
     files: Arc<ShardFiles>,
     workers: Workers,
@@ -201,7 +200,7 @@ impl Work {
     }
 
     fn opened(&self, file: Option<StageFile>) -> Result<StageFile, Error> {
-        file.map_or_else(|| self.files.create(self.data, self.register.clone()), Ok)
+        file.map_or_else(|| self.files.create(self.data, &self.register), Ok)
     }
 }
 

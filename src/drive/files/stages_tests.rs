@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
-use super::identity::tests::sample;
+use super::identity::tests::{format_at, sample};
 use super::stages::THREADS_MAX;
-use super::{Root, Scratch, ShardFiles, Stages, format};
+use super::{Root, Scratch, ShardFiles, Stages};
 use crate::contract::{Error, Stage, Staged};
 use crate::register::Register;
+use crate::sealing::tests::keys;
 
 const PATIENT: Duration = Duration::from_secs(60);
 const IMPATIENT: Duration = Duration::from_millis(50);
@@ -35,9 +36,9 @@ fn content(number: u8, len: usize) -> Bytes {
 impl Fixture {
     fn new(deadline: Duration) -> Self {
         let scratch = Scratch::new();
-        format(scratch.path(), &sample().identity, sample().geometry).unwrap();
+        format_at(scratch.path()).unwrap();
         let root = Root::open(scratch.path(), &sample().identity).unwrap();
-        let files = Arc::new(ShardFiles::open(&root).unwrap());
+        let files = Arc::new(ShardFiles::open(&root, &keys(1, 2)).unwrap());
         let stages = Stages::new(Arc::clone(&files), deadline);
         Self {
             scratch,

@@ -13,7 +13,6 @@ use super::entries;
 use super::header::{HEADER_LEN, Header};
 use crate::contract::{Error, Identity};
 use crate::fault::from_errno;
-use crate::register::Register;
 
 /// A file in `tmp/`, removed when this is dropped unless it moved on.
 #[derive(Debug)]
@@ -60,7 +59,7 @@ impl StageFile {
         tmp: &Arc<OwnedFd>,
         identity: &Identity,
         data: DataId,
-        register: Register,
+        hidden_register: Vec<u8>,
     ) -> Result<Self, Errno> {
         let name = format!("{data}.{}", entries::random_suffix()?);
         let (file, direct) = match entries::create_file(tmp, &name, OFlags::DIRECT) {
@@ -76,7 +75,7 @@ impl StageFile {
             name,
             moved: false,
         };
-        let header = Header::new(identity, data, register, 0);
+        let header = Header::new(identity, data, hidden_register, 0);
         // The first block is zeros until the length is known.
         Ok(Self {
             place,

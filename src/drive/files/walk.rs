@@ -35,7 +35,6 @@ pub(crate) struct WalkedHeader {
 /// Goes through the files in the order of their names, one read each; the caller sets the pace.
 /// Files that come or go meanwhile may be seen or not. A directory that cannot be read is an
 /// item of its own, so that nobody takes a walk for complete that was not.
-#[derive(Debug)]
 pub(crate) struct Walk<'a> {
     files: &'a ShardFiles,
     fan_outs: std::ops::RangeInclusive<u8>,
@@ -88,7 +87,7 @@ fn look(files: &ShardFiles, name: FileName) -> Result<WalkedHeader, Error> {
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
     Ok(WalkedHeader {
-        register: header.register,
+        register: files.register_of(&header)?,
         frames_len: open.frames_len,
         age: now.saturating_sub(written),
     })

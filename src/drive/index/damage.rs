@@ -6,10 +6,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::run::Piece;
 use super::testing::{TestDir, open, seal, write};
 use super::{Access, BlockCache, Merge, Run, RunId, RunMeta, RunSeal, RunWriter};
 use crate::contract::Error;
-use types::{DeploymentId, DriveId};
+use crate::sealing::Keys;
+use crate::sealing::tests::{identity, keys, secret};
 
 type Model = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
@@ -147,11 +149,8 @@ fn correct_bytes_of_another_run_or_drive_or_place_are_refused() {
     let meta = write_model(&here, RunId(1), &model);
     let other = write_model(&there, RunId(2), &model);
     assert!(open(&here, &other).is_err(), "another run's number");
-    let foreign = RunSeal::new(
-        DeploymentId::from_bytes([1; 16]),
-        DriveId::from_bytes([3; 16]),
-    );
-    assert!(Run::open(&here, &meta, foreign, Arc::new(BlockCache::new(0))).is_err());
+    let foreign = RunSeal::new(&keys(1, 9));
+    assert!(Run::open(&here, &meta, &foreign, Arc::new(BlockCache::new(0))).is_err());
     let renamed = RunMeta {
         last: (*b"zz").into(),
         ..meta.clone()
@@ -173,11 +172,11 @@ fn correct_bytes_of_another_run_or_drive_or_place_are_refused() {
 fn a_writer_refuses_disorder_and_never_overwrites() {
     let dir = TestDir::new("disorder");
     let path = dir.path(RunId(1));
-    let mut writer = RunWriter::create(&path, RunId(1), seal(), 9).unwrap();
+    let mut writer = RunWriter::create(&path, RunId(1), &seal(), 9).unwrap();
     writer.add(b"b", Some(b"1")).unwrap();
     assert!(writer.add(b"b", Some(b"2")).is_err());
     assert!(writer.add(b"a", None).is_err());
-    let again = RunWriter::create(&path, RunId(1), seal(), 9).err();
+    let again = RunWriter::create(&path, RunId(1), &seal(), 9).err();
     assert_eq!(again, Some(Error::Io(std::io::ErrorKind::AlreadyExists)));
 }
 
@@ -191,21 +190,35 @@ fn an_empty_run_reads_as_empty() {
 }
 
 #[test]
-fn version_1_is_written_and_read_as_ever() {
-    let dir = TestDir::new("fixture");
-    let (written, kept) = (dir.path(RunId(7)), dir.path(RunId(8)));
+fn runs_of_both_formats_are_written_and_read_as_ever() {
     let entry = |n: u32| {
         let key = format!("bucket/key-{:03}{:032}", n / 2, n % 2).into_bytes();
         (key, (n % 7 != 3).then(|| n.to_le_bytes().repeat(3)))
     };
     let model: Model = (0..40).map(entry).collect();
-    let meta = write_model(&written, RunId(7), &model);
-    let fixture = include_bytes!("fixtures/v1.run");
-    std::fs::write(&kept, fixture).unwrap();
-    assert_eq!(check(&kept, &meta, &model, Access::Scan), Ok(()));
-    assert_eq!(
-        std::fs::read(&written).unwrap(),
-        fixture,
-        "the writer's form has changed"
-    );
+    for (secret, fixture) in [
+        (None, &include_bytes!("fixtures/v1.run")[..]),
+        (Some(secret()), include_bytes!("fixtures/v2.run")),
+    ] {
+        let dir = TestDir::new("fixture");
+        let seal = RunSeal::new(&Keys::new(&identity(1, 2), secret.as_ref()));
+        let path = dir.path(RunId(7));
+        let mut writer = RunWriter::create(&path, RunId(7), &seal, 1000).unwrap();
+        for (key, value) in &model {
+            writer.add(key, value.as_deref()).unwrap();
+        }
+        let meta = writer.finish().unwrap();
+        let written = std::fs::read(&path).unwrap();
+        assert!(written == fixture, "the writer's form has changed");
+        let run = Run::open(&path, &meta, &seal, Arc::new(BlockCache::new(0)));
+        let mut read = Model::new();
+        let take = |piece: Piece<'_>| {
+            if let Piece::Entry(key, value) = piece {
+                read.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+            }
+            Ok(())
+        };
+        run.unwrap().pieces(take).unwrap();
+        assert_eq!(read, model);
+    }
 }

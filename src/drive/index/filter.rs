@@ -118,14 +118,9 @@ fn probes(hash: RegisterHash) -> impl Iterator<Item = (usize, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index::seal::RunSeal;
-    use types::{DeploymentId, DriveId};
 
     fn hash(number: u64) -> RegisterHash {
-        let seal = RunSeal::new(
-            DeploymentId::from_bytes([1; 16]),
-            DriveId::from_bytes([2; 16]),
-        );
+        let seal = crate::index::testing::seal();
         seal.register_hash(&number.to_le_bytes())
     }
 

@@ -60,7 +60,7 @@ impl Subject {
         let id = RunId(self.next);
         (
             id,
-            RunWriter::create(&self.dir.path(id), id, seal(), entries_max).unwrap(),
+            RunWriter::create(&self.dir.path(id), id, &seal(), entries_max).unwrap(),
         )
     }
 
@@ -193,7 +193,7 @@ fn any_history_reads_like_a_map() {
 fn a_million_rows_open_in_little_memory_and_read_back() {
     let dir = TestDir::new("million");
     let id = RunId(1);
-    let mut writer = RunWriter::create(&dir.path(id), id, seal(), 1_000_000).unwrap();
+    let mut writer = RunWriter::create(&dir.path(id), id, &seal(), 1_000_000).unwrap();
     let key =
         |number: u64| format!("bucket__\u{1}photos/2026/{number:017}\0{number:032}").into_bytes();
     for number in 0..1_000_000 {

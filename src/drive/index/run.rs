@@ -197,7 +197,7 @@ impl Run {
     pub(crate) fn open(
         path: &Path,
         meta: &RunMeta,
-        seal: RunSeal,
+        seal: &RunSeal,
         cache: Arc<BlockCache>,
     ) -> Result<Self, Error> {
         let file = File::open(path).map_err(|error| from_io(&error))?;
@@ -211,15 +211,8 @@ impl Run {
             let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
             file.read_exact_at(&mut bytes, offset)
                 .map_err(|error| from_io(&error))?;
-            match key.open(section, &bytes).map(<[u8]>::len) {
-                Some(len) => bytes.truncate(len),
-                None => {
-                    return Err(Error::Corrupt(
-                        "run's index, filter or footer has a wrong hash",
-                    ));
-                }
-            }
-            Ok(bytes)
+            let wrong = Error::Corrupt("run's index, filter or footer has a wrong hash");
+            key.open(section, &mut bytes).then_some(bytes).ok_or(wrong)
         };
         let footer = Footer::from_bytes(&read(Section::Footer, footer_at, Footer::SEALED_LEN)?)
             .filter(|footer| footer.fits(len))
@@ -352,14 +345,14 @@ impl Run {
         };
         let read = read.and_then(|()| {
             let sound = self.key.open(Section::Block(block as u64), buffer);
-            let sound = sound.map(<[u8]>::len);
-            sound.ok_or(Error::Corrupt("index block has a wrong hash"))
+            sound
+                .then_some(())
+                .ok_or(Error::Corrupt("index block has a wrong hash"))
         });
         if matches!(read, Err(Error::Corrupt(_))) {
             self.damaged.store(true, Ordering::Relaxed);
         }
-        buffer.truncate(read?);
-        Ok(())
+        read
     }
 
     fn cached_block(&self, block: usize, access: Access) -> Result<Arc<[u8]>, Error> {

@@ -1,42 +1,35 @@
-//! Who a run's bytes belong to: every hash in a run is keyed with that.
+//! Who a run's bytes belong to: every section of a run is sealed with that.
 
-use types::{DeploymentId, DriveId};
+use crate::sealing::{Key, Keys, MAC_LEN};
 
 /// Bytes of the hash behind every section of a run.
-pub(super) const HASH_LEN: usize = 16;
+pub(super) const HASH_LEN: usize = MAC_LEN;
 
 /// A run's number on its drive: grows for ever, never used twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RunId(pub(crate) u64);
 
-/// The keys of a drive's runs, derived from who the drive is. Not secret: they make a correct
-/// section in another place, run, drive or deployment fail.
-#[derive(Clone, Copy)]
+/// The keys of a drive's runs: a correct section in another place, run, drive or deployment fails.
+#[derive(Clone)]
 pub(crate) struct RunSeal {
-    root: [u8; 32],
-    filter: [u8; 32],
+    root: Key,
+    filter: Key,
 }
 
 impl RunSeal {
     /// The keys of one drive.
-    pub(crate) fn new(deployment: DeploymentId, drive: DriveId) -> Self {
-        let mut identity = [0; 32];
-        identity[..16].copy_from_slice(&deployment.to_bytes());
-        identity[16..].copy_from_slice(&drive.to_bytes());
-        let root = blake3::derive_key("sarsen drive index run v1", &identity);
-        let filter = *blake3::keyed_hash(&root, b"filter").as_bytes();
+    pub(crate) fn new(keys: &Keys) -> Self {
+        let root = keys.of("sarsen drive index run v1");
+        let filter = root.child(b"filter");
         Self { root, filter }
     }
 
     /// What the filters of all runs of this drive are asked with. `register` is a register's
     /// bytes, or in general [`super::filter_part`] of a key.
     pub(crate) fn register_hash(&self, register: &[u8]) -> RegisterHash {
-        let hash = blake3::keyed_hash(&self.filter, register);
+        let hash = self.filter.hash(register, &[]);
         let word = |at: usize| {
-            let bytes = hash
-                .as_bytes()
-                .get(at..at + 8)
-                .and_then(|b| b.first_chunk());
+            let bytes = hash.get(at..at + 8).and_then(|b| b.first_chunk());
             u64::from_le_bytes(*bytes.expect("a hash has 32 bytes"))
         };
         RegisterHash {
@@ -49,7 +42,7 @@ impl RunSeal {
     pub(super) fn run_key(&self, run: RunId) -> RunKey {
         let mut name = *b"run.........";
         name[4..].copy_from_slice(&run.0.to_le_bytes());
-        RunKey(*blake3::keyed_hash(&self.root, &name).as_bytes())
+        RunKey(self.root.child(&name))
     }
 }
 
@@ -72,58 +65,64 @@ pub(super) enum Section {
     Footer,
 }
 
-/// The key of one run's sections.
-#[derive(Clone, Copy)]
-pub(super) struct RunKey([u8; 32]);
-
-impl RunKey {
-    /// The hash that stands behind `bytes`.
-    pub(super) fn hash(&self, section: Section, bytes: &[u8]) -> [u8; HASH_LEN] {
-        let (code, number) = match section {
-            Section::Block(number) => (1, number),
-            Section::Filter => (2, 0),
-            Section::Index => (3, 0),
-            Section::Footer => (4, 0),
+impl Section {
+    fn place(self) -> [u8; 9] {
+        let (code, number) = match self {
+            Self::Block(number) => (1, number),
+            Self::Filter => (2, 0),
+            Self::Index => (3, 0),
+            Self::Footer => (4, 0),
         };
         let mut place = [code; 9];
         place[1..].copy_from_slice(&number.to_le_bytes());
-        // The place comes last, and has one length: whole chunks of the bytes stay aligned.
-        let hash = blake3::Hasher::new_keyed(&self.0)
-            .update(bytes)
-            .update(&place)
-            .finalize();
-        *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+        place
+    }
+}
+
+/// The key of one run's sections.
+pub(super) struct RunKey(Key);
+
+impl RunKey {
+    /// Seals the bytes of `out` from `at` on, and appends their hash.
+    pub(super) fn seal(&self, section: Section, out: &mut Vec<u8>, at: usize) {
+        let bytes = out.get_mut(at..).unwrap_or_default();
+        let hash = self.0.seal(bytes, 0, &section.place());
+        out.extend(hash.iter().take(HASH_LEN));
     }
 
-    /// The bytes of a section as it lies in the file, without their hash; `None` if that is wrong.
-    pub(super) fn open<'b>(&self, section: Section, sealed: &'b [u8]) -> Option<&'b [u8]> {
-        let (bytes, hash) = sealed.split_last_chunk::<HASH_LEN>()?;
-        (self.hash(section, bytes) == *hash).then_some(bytes)
+    /// Makes a section as it lies in the file its bytes, without their hash; `false` if that is wrong.
+    pub(super) fn open(&self, section: Section, sealed: &mut Vec<u8>) -> bool {
+        let Some((bytes, hash)) = sealed.split_last_chunk_mut::<HASH_LEN>() else {
+            return false;
+        };
+        let (sound, len) = (self.0.open(bytes, 0, &section.place(), hash), bytes.len());
+        sealed.truncate(len);
+        sound
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sealing::tests::keys;
 
     #[test]
-    fn a_section_elsewhere_has_another_hash() {
-        let deployment = |byte| DeploymentId::from_bytes([byte; 16]);
-        let drive = |byte| DriveId::from_bytes([byte; 16]);
-        let seal = RunSeal::new(deployment(1), drive(2));
-        let hash = |seal: RunSeal, run, section| seal.run_key(RunId(run)).hash(section, b"x");
-        let here = hash(seal, 1, Section::Block(0));
-        for other in [
-            hash(RunSeal::new(deployment(9), drive(2)), 1, Section::Block(0)),
-            hash(RunSeal::new(deployment(1), drive(9)), 1, Section::Block(0)),
-            hash(seal, 2, Section::Block(0)),
-            hash(seal, 1, Section::Block(1)),
-            hash(seal, 1, Section::Filter),
-            hash(seal, 1, Section::Index),
-            hash(seal, 1, Section::Footer),
+    fn a_section_elsewhere_does_not_open() {
+        let key = |keys: Keys, run| RunSeal::new(&keys).run_key(RunId(run));
+        let mut sealed = b"x".to_vec();
+        key(keys(1, 2), 1).seal(Section::Block(0), &mut sealed, 0);
+        for (key, section) in [
+            (key(keys(9, 2), 1), Section::Block(0)),
+            (key(keys(1, 9), 1), Section::Block(0)),
+            (key(keys(1, 2), 2), Section::Block(0)),
+            (key(keys(1, 2), 1), Section::Block(1)),
+            (key(keys(1, 2), 1), Section::Filter),
+            (key(keys(1, 2), 1), Section::Index),
+            (key(keys(1, 2), 1), Section::Footer),
         ] {
-            assert_ne!(here, other);
+            assert!(!key.open(section, &mut sealed.clone()));
         }
-        assert_eq!(here, hash(seal, 1, Section::Block(0)));
+        assert!(key(keys(1, 2), 1).open(Section::Block(0), &mut sealed));
+        assert_eq!(sealed, b"x");
     }
 }

@@ -3,8 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use types::{DeploymentId, DriveId};
-
 use super::{BlockCache, Run, RunId, RunMeta, RunSeal, RunWriter};
 use crate::contract::Error;
 
@@ -31,10 +29,7 @@ impl Drop for TestDir {
 }
 
 pub(super) fn seal() -> RunSeal {
-    RunSeal::new(
-        DeploymentId::from_bytes([1; 16]),
-        DriveId::from_bytes([2; 16]),
-    )
+    RunSeal::new(&crate::sealing::tests::keys(1, 2))
 }
 
 /// Writes a run of these entries.
@@ -43,7 +38,7 @@ pub(super) fn write<'e>(
     id: RunId,
     entries: impl Iterator<Item = (&'e [u8], Option<&'e [u8]>)>,
 ) -> RunMeta {
-    let mut writer = RunWriter::create(path, id, seal(), 1000).unwrap();
+    let mut writer = RunWriter::create(path, id, &seal(), 1000).unwrap();
     for (key, value) in entries {
         writer.add(key, value).unwrap();
     }
@@ -51,5 +46,5 @@ pub(super) fn write<'e>(
 }
 
 pub(super) fn open(path: &Path, meta: &RunMeta) -> Result<Arc<Run>, Error> {
-    Run::open(path, meta, seal(), Arc::new(BlockCache::new(1 << 20))).map(Arc::new)
+    Run::open(path, meta, &seal(), Arc::new(BlockCache::new(1 << 20))).map(Arc::new)
 }

@@ -52,7 +52,7 @@ impl RunWriter {
     pub(crate) fn create(
         path: &Path,
         id: RunId,
-        seal: RunSeal,
+        seal: &RunSeal,
         entries_max: u64,
     ) -> Result<Self, Error> {
         let file = OpenOptions::new()
@@ -66,7 +66,7 @@ impl RunWriter {
             len: 0,
             unsynced: 0,
             id,
-            seal,
+            seal: seal.clone(),
             key: seal.run_key(id),
             block: BlockBuilder::default(),
             fence: Vec::new(),
@@ -158,9 +158,8 @@ impl RunWriter {
     fn end_block(&mut self) -> Result<(), Error> {
         let at = self.buffer.len();
         self.block.finish_into(&mut self.buffer);
-        let bytes = self.buffer.get(at..).unwrap_or_default();
-        let hash = self.key.hash(Section::Block(self.blocks), bytes);
-        self.buffer.extend_from_slice(&hash);
+        self.key
+            .seal(Section::Block(self.blocks), &mut self.buffer, at);
         let len = self.buffer.len() - at;
         varint::put(&mut self.index, len32(self.start.len())?);
         self.index.extend_from_slice(&self.start);
@@ -172,9 +171,9 @@ impl RunWriter {
 
     /// Appends a section and its hash: how many bytes both are.
     fn append(&mut self, section: Section, bytes: Vec<u8>) -> Result<u64, Error> {
-        let hash = self.key.hash(section, &bytes);
+        let at = self.buffer.len();
         self.buffer.extend_from_slice(&bytes);
-        self.buffer.extend_from_slice(&hash);
+        self.key.seal(section, &mut self.buffer, at);
         let len = bytes.len() + HASH_LEN;
         self.grow(len)?;
         Ok(len as u64)

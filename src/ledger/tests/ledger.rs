@@ -174,29 +174,6 @@ async fn without_a_majority_nothing_is_made_up() {
     assert_eq!(open(&twins, &secret).await.unwrap().view().buckets.len(), 1);
 }
 
-#[tokio::test]
-async fn the_secret_is_recovered_from_half_of_the_drives() {
-    let twins = twins(4);
-    let drives: Vec<Arc<dyn Drive>> = twins
-        .iter()
-        .map(|twin| Arc::clone(twin) as Arc<dyn Drive>)
-        .collect();
-    assert!(ClusterSecret::recover(&drives).await.unwrap().is_none());
-    let secret = ClusterSecret::make().unwrap();
-    secret.store(&drives).await.unwrap();
-    twins[2].fail(Fault::Offline);
-    let found = ClusterSecret::recover(&drives).await.unwrap().unwrap();
-    assert_eq!(found.to_hex(), secret.to_hex());
-    twins[1].fail(Fault::Offline);
-    let found = ClusterSecret::recover(&drives).await.unwrap().unwrap();
-    assert_eq!(found.to_hex(), secret.to_hex());
-    twins[0].fail(Fault::Offline);
-    assert!(matches!(
-        ClusterSecret::recover(&drives).await,
-        Err(Error::TooFewShares)
-    ));
-}
-
 /// What a majority took must be heard of again: two drives that were replaced cannot vouch for
 /// the two that are away. Fails if a joining drive counts among those that answer.
 #[tokio::test]
@@ -221,20 +198,6 @@ async fn drives_that_join_do_not_vouch_for_what_they_lost() {
     twins[2].mend(Fault::Offline);
     let ledger = open(&twins, &secret).await.unwrap();
     assert_eq!(ledger.view(), before);
-}
-
-/// Fails if a replaced drive's share is not made again: the second replacement is then too much.
-#[tokio::test]
-async fn every_drive_may_be_replaced_two_at_a_time() {
-    let twins = twins(4);
-    let drives: Vec<Arc<dyn Drive>> = twins.iter().map(|twin| Arc::clone(twin) as _).collect();
-    let secret = ClusterSecret::make().unwrap();
-    secret.store(&drives).await.unwrap();
-    for replaced in twins.chunks(2) {
-        replaced.iter().for_each(|twin| twin.wipe());
-        let found = ClusterSecret::recover(&drives).await.unwrap().unwrap();
-        assert_eq!(found.to_hex(), secret.to_hex());
-    }
 }
 
 fn drives(twins: &[Arc<Twin>]) -> Vec<Arc<dyn Drive>> {

@@ -25,12 +25,14 @@ use crate::cluster::relay::Relay;
 use crate::cluster::ties::{Ties, Voice};
 use crate::cluster::{Gate, Place, addresses, growth, lessor, seating};
 use crate::config::{Config, Credential};
-use crate::form::{FormError, Formed, Looked, has_fewer_pools, look, random, reopen_rolled_back};
+use crate::form::{
+    FormError, Formed, Looked, SecretError, has_fewer_pools, look, random, reopen_rolled_back,
+    share_out,
+};
 use crate::intent::{self, IntentError};
 use crate::layout::Layout;
 use crate::offline::OfflineDrive;
 use crate::root_key::RootKey;
-use crate::secret;
 use crate::stored::open_store;
 use crate::this_node::online;
 
@@ -89,16 +91,16 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     let looked = look_at(&place).await?;
     let founder = Arc::new(founder(&place, root, &looked).await?);
     gate.meet(Arc::clone(&founder));
-    let (place, formed, secret) = found(config, gate, place, &founder, looked).await?;
+    let (place, formed) = found(config, gate, place, &founder, looked).await?;
     let (place, formed) = (Arc::new(place), Arc::new(formed));
 
-    let (host, peers) = gate.open(&place, &secret.node_seed())?;
+    let (host, peers) = gate.open(&place, &formed.secret.node_seed())?;
     for seat in formed.seats().filter(|seat| seat.node() != place.me) {
         seat.connect(peers.drive(seat.node(), seat.identity()));
     }
     compare(&formed).await;
     let members = gossip(gate, &formed, &host, &peers).await?;
-    let ledger = open_ledger(&place, &formed, &secret, &members, &peers).await?;
+    let ledger = open_ledger(&place, &formed, &members, &peers).await?;
     let given = config.cluster_secret.as_ref();
     let given = given.map(|given| ClusterSecret::from_bytes(*given.expose()));
     gate.know(RootKey::new(Arc::clone(&ledger), given));
@@ -111,6 +113,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     seating::form(&ledger, &members, &formed, &place.nodes, || voice.say()).await?;
     growth::make_ready(&ledger, &formed).await?;
     let admitted = seating::admit(&ledger, &formed).await?;
+    share_out(&formed, &ledger).await;
     let made = intent::root(config, &ledger).await?;
 
     let mut tasks = JoinSet::new();
@@ -138,7 +141,6 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
         formed,
         ledger,
         store,
-        shared: secret::is_shared(config).then_some(secret),
         made,
         ties: Some(Ties {
             voice,
@@ -234,64 +236,65 @@ async fn found(
     gate: &Gate,
     mut place: Place,
     founder: &Founder,
-    mut looked: Looked,
-) -> Result<(Place, Formed, ClusterSecret), ClusterError> {
+    looked: Looked,
+) -> Result<(Place, Formed), ClusterError> {
     let given = config.cluster_secret.as_ref().map(|given| *given.expose());
+    let brought = looked.keeping.elsewhere().map_err(FormError::from)?;
     let wish = Founding::new(
-        DeploymentId::from_bytes(random()?),
-        given.map_or_else(random, Ok)?,
+        drive::new_deployment(random()?),
+        brought.map_or_else(random, |secret| Ok(*secret.bytes()))?,
     );
     let own = looked.deployment();
-    let agreed = match own {
-        Some(_) => None,
-        None => Some(founder.found(wish.clone()).await?),
+    let (mut looked, kept) = kept(looked).await?;
+    let mut founding = match kept {
+        Some(kept) => kept,
+        None => founder.found(wish).await?,
     };
-    let told = agreed.as_ref().and_then(|it| Layout::parse(&it.layout));
-    if let Some(layout) = told.filter(|told| told.changes > place.layout.changes) {
-        place = Place::new(config, gate.here, layout);
-        looked = look_at(&place).await?;
-    }
-    let formed = form(looked, agreed.as_ref().map(Founding::deployment)).await?;
-    let drives = formed.drives();
-    let kept = match &agreed {
-        Some(_) => None,
-        None => match secret::kept(config, &drives).await {
-            Err(IntentError::Ledger(ledger::Error::TooFewShares | ledger::Error::TooFewDrives)) => {
-                None
-            }
-            kept => kept?,
-        },
-    };
-    let mut founding = match (agreed, kept) {
-        (Some(agreed), _) => agreed,
-        (None, Some(secret)) => Founding::new(formed.deployment, *secret.bytes()),
-        (None, None) => {
-            tracing::warn!("this node lost the cluster secret, and asks the others for it");
-            founder.found(wish).await?
-        }
-    };
-    if founding.deployment() != formed.deployment {
-        return Err(ClusterError::OtherDeployment {
-            own: formed.deployment,
-            others: founding.deployment(),
-        });
+    let deployment = founding.deployment();
+    if let Some(own) = own.filter(|own| *own != deployment) {
+        let others = deployment;
+        return Err(ClusterError::OtherDeployment { own, others });
     }
     if given.is_some_and(|given| given != founding.secret) {
         return Err(ClusterError::OtherSecret);
     }
-    let secret = ClusterSecret::from_bytes(founding.secret);
-    secret::keep(config, &drives, &secret).await?;
+    let told = Layout::parse(&founding.layout).filter(|_| own.is_none());
+    if let Some(layout) = told.filter(|told| told.changes > place.layout.changes) {
+        place = Place::new(config, gate.here, layout);
+        looked = look_at(&place).await?;
+    }
+    let formed = form(looked, &founding).await?;
     founding.layout = place.layout.text();
     founder.settle(founding);
     tracing::info!(deployment = %formed.deployment, node = %place.me, "this node knows its deployment");
-    Ok((place, formed, secret))
+    Ok((place, formed))
 }
 
-async fn form(looked: Looked, deployment: Option<DeploymentId>) -> Result<Formed, FormError> {
+/// What the drives that were looked at know of their deployment, if that is all.
+async fn kept(looked: Looked) -> Result<(Looked, Option<Founding>), FormError> {
+    let Some(deployment) = looked.deployment() else {
+        return Ok((looked, None));
+    };
+    let found = spawn_blocking(move || (looked.secret(), looked)).await;
+    match found.map_err(|_| FormError::Interrupted)? {
+        (Ok(secret), looked) => Ok((looked, Some(Founding::new(deployment, *secret.bytes())))),
+        (Err(error @ SecretError::StateDirectory { .. }), _) => Err(error.into()),
+        (Err(why), looked) => {
+            tracing::warn!(%why, "this node lost the cluster secret, and asks the others for it");
+            Ok((looked, None))
+        }
+    }
+}
+
+async fn form(looked: Looked, founding: &Founding) -> Result<Formed, FormError> {
+    let agreed = (
+        founding.deployment(),
+        ClusterSecret::from_bytes(founding.secret),
+    );
     let unheard = |_: NodeId, identity| {
         Arc::new(OfflineDrive::new(identity, "its node is not heard yet")) as Arc<dyn Drive>
     };
-    let formed = spawn_blocking(move || looked.form(deployment, unheard)).await;
+    let formed = spawn_blocking(move || looked.form(Some(agreed), unheard)).await;
     formed.map_err(|_| FormError::Interrupted)?
 }
 
@@ -314,7 +317,6 @@ async fn gossip(
 async fn open_ledger(
     place: &Place,
     formed: &Formed,
-    secret: &ClusterSecret,
     members: &Arc<Members>,
     peers: &Arc<Peers>,
 ) -> Result<Arc<Ledger>, ClusterError> {
@@ -334,7 +336,7 @@ async fn open_ledger(
         drives: formed.drives(),
         added: formed.added.clone(),
         fewer: has_fewer_pools(formed).await,
-        secret: secret.clone(),
+        secret: formed.secret.clone(),
         node: place.me.as_u64(),
         nodes: place.nodes.iter().map(node).collect(),
         left: place.layout.left(&place.config),
@@ -342,9 +344,7 @@ async fn open_ledger(
         live: Arc::new(live),
         snapshot_every: ledger::SNAPSHOT_EVERY,
     });
-    Ok(opened
-        .await
-        .map_err(|error| secret::blame(&place.config, error))?)
+    Ok(opened.await.map_err(|error| intent::blame(formed, error))?)
 }
 
 /// Waits for a majority of the nodes.

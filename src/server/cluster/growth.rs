@@ -289,8 +289,10 @@ mod tests {
                 seats: nodes.into_iter().enumerate().map(seat).collect(),
             }
         };
+        let secret = ledger::ClusterSecret::from_bytes([7; 32]);
         Formed {
             deployment,
+            keeping: crate::form::Keeping::Shares,
             me: NodeId::new(1),
             sets: [(0, [1, 2]), (1, [2, 2])].map(set).into(),
             fresh: false,
@@ -299,7 +301,8 @@ mod tests {
                 mounts: false,
                 dev: true,
             },
-            options: drive::Options::default(),
+            options: drive::Options::new(secret.of_drives()),
+            secret,
         }
     }
 

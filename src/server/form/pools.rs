@@ -5,20 +5,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drive::{Drive, MetaWrite};
 
-use crate::form::{FormError, Formed};
+use crate::form::Formed;
 
 /// The name under which drives keep which pools this node has.
 const POOLS: &str = "pools";
 
 /// The pools that this node had a part in, as any of its drives tells.
-pub(super) fn known_pools(formed: &Formed) -> Result<BTreeSet<u16>, FormError> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_time().build();
-    let runtime = runtime.map_err(|_| FormError::Interrupted)?;
-    Ok(runtime.block_on(kept_pools(formed)))
-}
-
-async fn kept_pools(formed: &Formed) -> BTreeSet<u16> {
+pub(super) async fn kept_pools(formed: &Formed) -> BTreeSet<u16> {
     let mut known = BTreeSet::new();
     for drive in formed.local() {
         let kept = drive.meta_scan(Bytes::from_static(POOLS.as_bytes())).await;

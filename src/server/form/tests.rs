@@ -28,6 +28,7 @@ fn remote(node: NodeId, identity: Identity) -> Arc<dyn Drive> {
 
 fn start(home: &Path, node: u64, founding: Option<DeploymentId>) -> Result<Formed, String> {
     let looked = look(&config(home), NodeId::new(node)).map_err(|error| error.to_string())?;
+    let founding = founding.map(|it| (it, ClusterSecret::from_bytes([7; 32])));
     let formed = looked.form(founding, remote);
     formed.map_err(|error| {
         error

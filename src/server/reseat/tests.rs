@@ -26,10 +26,6 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     builder.build().unwrap().block_on(work)
 }
 
-fn secret() -> ClusterSecret {
-    ClusterSecret::from_bytes([9; 32])
-}
-
 fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -47,7 +43,6 @@ impl Scene {
     async fn filled() -> Self {
         let home = tempfile::tempdir().unwrap();
         let scene = Self::at(home).await;
-        secret().store(&scene.node.formed.drives()).await.unwrap();
         scene.node.fill().await;
         scene
     }
@@ -58,7 +53,6 @@ impl Scene {
             formed: Arc::clone(&node.formed),
             ledger: Arc::clone(&node.ledger),
             store: Arc::clone(&node.store),
-            secret: Some(secret()),
             turn: Mutex::default(),
         };
         let vigils = (0..DRIVES).map(|_| Vigil::default()).collect();
@@ -190,13 +184,6 @@ fn empty_drives_are_rebuilt_one_after_another_and_hold_everything() {
             scene.node.make_whole("replaced").await;
             assert!(scene.ledger_seat(place as u8).votes);
         }
-        let two = |scene: &Scene| -> Vec<Arc<dyn Drive>> {
-            let all = scene.node.formed.drives().into_iter().enumerate();
-            let two = all.filter(|(place, _)| [1, 2].contains(place));
-            two.map(|(_, drive)| drive).collect()
-        };
-        let found = ClusterSecret::recover(&two(&scene)).await.unwrap();
-        assert_eq!(found.unwrap().to_hex(), secret().to_hex());
         let home = scene.stop().await;
         // What the others had is gone: all that is left is on those that were replaced.
         for place in [0, 3] {
@@ -242,6 +229,8 @@ async fn remembered_elsewhere(scene: &mut Scene, place: u8) -> u64 {
     sets[0].seats[3] = Arc::new(Seat::elsewhere(endpoint, remote));
     scene.usher.formed = Arc::new(Formed {
         deployment: formed.deployment,
+        secret: formed.secret.clone(),
+        keeping: formed.keeping.clone(),
         me: formed.me,
         sets,
         fresh: formed.fresh,
@@ -329,7 +318,14 @@ fn another_drive_in_its_place_is_left_alone() {
             ..first.clone()
         };
         let geometry = Geometry::new(2, 2).unwrap();
-        let made = drive::format(&scene.path(1), &other, geometry).unwrap();
+        let made = drive::format(
+            &scene.path(1),
+            &other,
+            geometry,
+            &scene.node.formed.options.secret,
+            None,
+        )
+        .unwrap();
         let foreign = Status::Offline("it belongs to another deployment".into());
         for _ in 0..3 {
             assert_eq!(scene.look(1).await, foreign);
@@ -382,6 +378,7 @@ fn what_may_sit_on_a_seat() {
         identity: identity(drive),
         geometry: Geometry::new(2, 2).unwrap(),
         mounted: true,
+        check: None,
     };
     let terms = |mounts| Terms { mounts, dev: true };
     let weighed = |found: Found, mounts, vote| weigh(&found, &[identity(1)], terms(mounts), vote);

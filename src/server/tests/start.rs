@@ -245,7 +245,7 @@ fn a_secret_that_is_missing_or_wrong_is_named_with_its_place() {
         ),
         (
             &[("SARSEN_CLUSTER_SECRET", &other)],
-            "in SARSEN_CLUSTER_SECRET does not open the ledger: ",
+            "in SARSEN_CLUSTER_SECRET does not open the drives: ",
         ),
     ] {
         let line = refused_in(home.path(), variables, &["d{1...4}"]);

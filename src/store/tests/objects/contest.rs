@@ -91,10 +91,11 @@ impl Arena {
         let identity = drive_at(place, number);
         let path = self.home.join(format!("d{number}"));
         std::fs::create_dir_all(&path).unwrap();
-        drive::format(&path, &identity, self.geometry).unwrap();
+        let secret = drive::Secret::new(&[7; 32]);
+        drive::format(&path, &identity, self.geometry, &secret, None).unwrap();
         let options = Options {
             fresh,
-            ..Options::default()
+            ..Options::new(secret)
         };
         LocalDrive::open(&path, &identity, &options).unwrap()
     }

@@ -1,0 +1,161 @@
+//! Where a node keeps the cluster secret, without which its drives do not open: where the configuration says, or in
+//! shares on the drives.
+
+use std::fmt;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use drive::Formatted;
+use ledger::ClusterSecret;
+
+use crate::config::Config;
+use crate::form::look::side_by_side;
+use crate::form::{OPEN_WAIT, shares, unsealed};
+
+const FILE: &str = "cluster-secret";
+
+/// Why a node has no cluster secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// The deployment was formed, and its secret is nowhere.
+    #[error(
+        "the cluster secret of this deployment is not in {0}: say where it is, by SARSEN_CLUSTER_SECRET or SARSEN_STATE_DIR"
+    )]
+    Missing(String),
+    /// Some shares are there.
+    #[error("the cluster secret is on the drives, but fewer of its shares than needed can be read")]
+    TooFewShares,
+    /// The one that was found is not this deployment's.
+    #[error("the cluster secret in {0} does not open the drives: it is that of another deployment")]
+    Other(String),
+    /// The state directory cannot be used.
+    #[error("{}: {source}", path.display())]
+    StateDirectory {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+}
+
+/// Where the secret is.
+#[derive(Clone)]
+pub(crate) enum Keeping {
+    /// With whoever starts the node.
+    Given(ClusterSecret),
+    /// In this file of the state directory.
+    File(PathBuf),
+    /// On the drives.
+    Shares,
+}
+
+impl fmt::Display for Keeping {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Given(_) => out.write_str("SARSEN_CLUSTER_SECRET"),
+            Self::File(path) => path.display().fmt(out),
+            Self::Shares => out.write_str("the shares on the drives"),
+        }
+    }
+}
+
+impl Keeping {
+    /// As the configuration says.
+    pub(crate) fn of(config: &Config) -> Self {
+        match (&config.cluster_secret, &config.state_dir) {
+            (Some(given), _) => Self::Given(ClusterSecret::from_bytes(*given.expose())),
+            (None, Some(directory)) => Self::File(directory.join(FILE)),
+            (None, None) => Self::Shares,
+        }
+    }
+
+    /// The secret, if it is anywhere but on the drives.
+    pub(crate) fn elsewhere(&self) -> Result<Option<ClusterSecret>, SecretError> {
+        match self {
+            Self::Given(given) => Ok(Some(given.clone())),
+            Self::File(path) => read(path).map_err(|source| failed(path, source)),
+            Self::Shares => Ok(None),
+        }
+    }
+
+    /// The secret of these drives, which are of one deployment. Nothing is written.
+    pub(super) fn find(
+        &self,
+        drives: &[(&Path, &Formatted)],
+    ) -> Result<ClusterSecret, SecretError> {
+        let Some(secret) = self.elsewhere()? else {
+            // Also for a state directory that is named for the first time.
+            let mut found = on_each(drives, shares::noted_on).concat();
+            if ClusterSecret::combine(&found).is_none() {
+                found.extend(on_each(drives, unsealed::shares).concat());
+            }
+            return ClusterSecret::combine(&found).ok_or_else(|| match found.is_empty() {
+                true => SecretError::Missing(self.to_string()),
+                false => SecretError::TooFewShares,
+            });
+        };
+        let (sealed, tried) = (secret.of_drives(), secret.clone());
+        let proves = move |path: &Path, drive: &Formatted| unsealed::proves(path, drive, &tried);
+        let is_right = drives.iter().any(|(_, it)| it.is_sealed_with(&sealed))
+            || on_each(drives, proves).contains(&true);
+        let other = || SecretError::Other(self.to_string());
+        is_right.then_some(secret).ok_or_else(other)
+    }
+
+    /// Sees to it that a state directory has the secret, durably. That of another deployment is not overwritten.
+    pub(super) fn keep(&self, secret: &ClusterSecret) -> Result<(), SecretError> {
+        match (self.elsewhere()?, self) {
+            (Some(kept), _) if kept.bytes() != secret.bytes() => {
+                Err(SecretError::Other(self.to_string()))
+            }
+            (None, Self::File(path)) => write(path, secret).map_err(|source| failed(path, source)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What the drives say that do not hang.
+fn on_each<T: Send + 'static>(
+    drives: &[(&Path, &Formatted)],
+    ask: impl Fn(&Path, &Formatted) -> T + Clone + Send + 'static,
+) -> Vec<T> {
+    let work = |(path, drive): &(&Path, &Formatted)| {
+        let (path, drive, ask) = (path.to_path_buf(), Formatted::clone(drive), ask.clone());
+        move || ask(&path, &drive)
+    };
+    let said = side_by_side(drives.iter().map(work).collect(), OPEN_WAIT);
+    said.into_iter().flatten().collect()
+}
+
+fn failed(path: &Path, source: io::Error) -> SecretError {
+    let path = path.to_owned();
+    SecretError::StateDirectory { path, source }
+}
+
+fn read(path: &Path) -> io::Result<Option<ClusterSecret>> {
+    let text = match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        text => text?,
+    };
+    let wrong = || io::Error::new(io::ErrorKind::InvalidData, "not 64 hexadecimal digits");
+    ClusterSecret::parse(&text).ok_or_else(wrong).map(Some)
+}
+
+fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    fs::create_dir_all(directory)?;
+    let new = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&new)?;
+    file.write_all(secret.to_hex().as_bytes())?;
+    file.sync_all()?;
+    // Whole or not at all, and never in the place of one that another process wrote meanwhile.
+    fs::hard_link(&new, path).and(fs::remove_file(&new))?;
+    fs::File::open(directory)?.sync_all()
+}
