@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use auth::{
     AccessKey, Action, Claim, Context, Endpoint, FormClaim, Identity, Owner, RequestView, Resource,
-    SecretKey, Session, SessionKey, Verified, verify_scraper,
+    SecretKey, SessionKey, Verified, verify_scraper,
 };
-use ledger::{Credential, Ledger, State};
+use ledger::{Ledger, State};
 use s3wire::{Domains, ErrorCode, S3Error};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -16,10 +16,10 @@ use types::Timestamp;
 
 use crate::asker::{Asker, set_name};
 use crate::error::of_auth;
-use crate::keys::SigningKeys;
 use crate::pause::{PAUSE, Pauses};
 use crate::policies::Policies;
 use crate::roll::Roll;
+use crate::signatory::{Signatories, Signatory};
 
 /// So many requests at once may ask the ledger's leader for a key that nobody knows here. Whoever makes keys up must
 /// not hold up others while the leader does not answer.
@@ -30,7 +30,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 /// Tells who sends requests, and what they may do.
 pub struct Access {
     ledger: Arc<Ledger>,
-    keys: SigningKeys,
+    signatories: Signatories,
     policies: Arc<Policies>,
     roll: Roll,
     pauses: Pauses,
@@ -46,10 +46,23 @@ pub struct Identified {
     pub verified: Option<Verified>,
     /// All intent, as of then.
     pub state: Arc<State>,
-    secret: Option<SecretKey>,
+    pub(crate) signatory: Option<Arc<Signatory>>,
 }
 
 impl Identified {
+    fn signed(verified: Verified, signatory: Arc<Signatory>, state: Arc<State>) -> Self {
+        Self {
+            identity: Identity::of(
+                &verified,
+                signatory.owner.clone(),
+                signatory.session.clone(),
+            ),
+            verified: Some(verified),
+            state,
+            signatory: Some(signatory),
+        }
+    }
+
     /// Whether a user signed themselves, or root: no program, and no session.
     pub fn is_in_person(&self) -> bool {
         let key = self.identity.access_key().map(AccessKey::as_str);
@@ -62,20 +75,12 @@ impl Identified {
     }
 }
 
-/// Whose secret a signature must be made with.
-struct Holder {
-    owner: Owner,
-    secret: SecretKey,
-    enabled: bool,
-    session: Option<Session>,
-}
-
 impl Access {
     /// By what this ledger holds, whenever it is asked; on a node that is cut off, for no longer than `staleness_max`.
     pub fn new(ledger: Arc<Ledger>, staleness_max: Option<Duration>) -> Self {
         Self {
             ledger,
-            keys: SigningKeys::default(),
+            signatories: Signatories::default(),
             policies: Arc::default(),
             unknown: Semaphore::new(UNKNOWN_MAX),
             roll: Roll::default(),
@@ -126,15 +131,15 @@ impl Access {
         now: Timestamp,
     ) -> Result<Identified, S3Error> {
         let claim = Claim::read(view).map_err(|error| of_auth(&error))?;
-        let verify = |claimed: &AccessKey, secret: &SecretKey| match &claim {
+        let verify = |signatory: &Signatory| match &claim {
             Claim::Anonymous => Err(auth::Error::SignatureMismatch),
             Claim::Signed(claim) => {
-                let key = self.keys.key(claimed, secret, claim.scope());
+                let key = signatory.signing_key(claim.scope());
                 claim.verify(view, &key, endpoint, now)
             }
             Claim::Link(claim) => {
                 let bucket = domains.bucket_in(view.headers);
-                claim.verify(view, bucket.as_deref(), secret, now)
+                claim.verify(view, bucket.as_deref(), &signatory.secret, now)
             }
         };
         self.believe(claim.credential(), verify, now).await
@@ -148,11 +153,11 @@ impl Access {
         now: Timestamp,
     ) -> Result<Identified, S3Error> {
         let claim = FormClaim::read(fields).map_err(|error| of_auth(&error))?;
-        let verify = |_: &AccessKey, secret: &SecretKey| {
+        let verify = |signatory: &Signatory| {
             claim
                 .as_ref()
                 .ok_or(auth::Error::SignatureMismatch)?
-                .verify(secret, endpoint)
+                .verify(&signatory.secret, endpoint)
         };
         self.believe(claim.as_ref().map(FormClaim::credential), verify, now)
             .await
@@ -162,7 +167,7 @@ impl Access {
     async fn believe(
         &self,
         credential: Option<(&AccessKey, Option<&str>)>,
-        verify: impl FnOnce(&AccessKey, &SecretKey) -> Result<Verified, auth::Error>,
+        verify: impl FnOnce(&Signatory) -> Result<Verified, auth::Error>,
         now: Timestamp,
     ) -> Result<Identified, S3Error> {
         self.catch_up().await;
@@ -172,45 +177,43 @@ impl Access {
                 identity: Identity::Anonymous,
                 verified: None,
                 state: self.ledger.view(),
-                secret: None,
+                signatory: None,
             });
         };
-        let (state, holder) = match token {
-            None => self.holder(claimed, now).await?,
-            Some(token) => self.holder_of_session(claimed, token, now).await?,
+        let (state, signatory) = match token {
+            None => self.signatory(claimed).await?,
+            Some(token) => self.signatory_of_session(claimed, token, now).await?,
         };
-        let verified = verify(claimed, &holder.secret).map_err(|error| of_auth(&error))?;
-        if !holder.enabled {
+        let verified = verify(&signatory).map_err(|error| of_auth(&error))?;
+        if !signatory.is_enabled(now) {
             let message = "Your account is disabled; please contact your administrator.";
             return Err(S3Error::new(ErrorCode::InvalidAccessKeyId, message));
         }
-        if let Some(session) = &holder.session {
+        if let Some(session) = &signatory.session {
             self.roll.note(session, now);
         }
-        Ok(Identified {
-            identity: Identity::of(&verified, holder.owner, holder.session),
-            verified: Some(verified),
-            state,
-            secret: Some(holder.secret),
-        })
+        Ok(Identified::signed(verified, signatory, state))
     }
 
     /// Whoever is behind an identity, to be asked about. Root is asked nothing.
     pub fn asker(&self, of: &Identified, context: impl FnOnce() -> Context) -> Asker {
-        let policies = Arc::clone(&self.policies);
-        Asker::new(of.identity.clone(), &of.state, policies, context)
+        Asker::new(of, Arc::clone(&self.policies), context)
     }
 
     /// Whether the token of a scraper is of somebody who may read metrics. The ledger is asked nothing: a node that is cut off
     /// says so there.
     pub fn may_scrape(&self, token: &str, context: Context, now: Timestamp) -> bool {
         let state = self.ledger.view();
-        let holder = |key: &AccessKey| find(key, &state, now).ok()?.filter(|holder| holder.enabled);
-        let verified = verify_scraper(token, now, |key| Some(holder(key)?.secret));
-        let identity =
-            verified.and_then(|it| Some(Identity::of(&it, holder(it.access_key())?.owner, None)));
-        identity.is_some_and(|identity| {
-            let asker = Asker::new(identity, &state, Arc::clone(&self.policies), || context);
+        let signatory = |key: &AccessKey| {
+            let signatory = self.signatories.of_key(key, &state);
+            signatory.filter(|signatory| signatory.is_enabled(now))
+        };
+        let verified = verify_scraper(token, now, |key| Some(signatory(key)?.secret.clone()));
+        let found =
+            verified.and_then(|verified| Some((signatory(verified.access_key())?, verified)));
+        found.is_some_and(|(signatory, verified)| {
+            let scraper = Identified::signed(verified, signatory, Arc::clone(&state));
+            let asker = self.asker(&scraper, || context);
             asker
                 .may(&state, Action::Prometheus, Resource::Service)
                 .is_ok()
@@ -232,36 +235,41 @@ impl Access {
 
     /// The secret of whoever signed, for documents that nobody else may read.
     pub fn secret(&self, of: &Identified) -> Option<SecretKey> {
-        of.secret.clone()
+        of.signatory
+            .as_ref()
+            .map(|signatory| signatory.secret.clone())
     }
 
     /// Who has an access key.
-    async fn holder(
+    async fn signatory(
         &self,
         claimed: &AccessKey,
-        now: Timestamp,
-    ) -> Result<(Arc<State>, Holder), S3Error> {
-        let found = self.known(|state| find(claimed, state, now)).await?;
+    ) -> Result<(Arc<State>, Arc<Signatory>), S3Error> {
+        let find = |state: &Arc<State>| match state.root {
+            Some(_) => Ok(self.signatories.of_key(claimed, state)),
+            None => Err(ErrorCode::ServiceUnavailable.into()),
+        };
+        let found = self.known(find).await?;
         found.ok_or_else(|| ErrorCode::InvalidAccessKeyId.into())
     }
 
     /// Whose session a token is of. Only one that was signed here, or names a key that may be new, has the ledger asked.
-    async fn holder_of_session(
+    async fn signatory_of_session(
         &self,
         claimed: &AccessKey,
         token: &str,
         now: Timestamp,
-    ) -> Result<(Arc<State>, Holder), S3Error> {
+    ) -> Result<(Arc<State>, Arc<Signatory>), S3Error> {
         let invalid = || of_auth(&auth::Error::InvalidToken);
         let id = SessionKey::named_by(token).ok_or_else(invalid)?;
-        let find = |state: &State| {
+        let find = |state: &Arc<State>| {
             if state.session_keys.may_lack(id) {
                 return Ok(None);
             }
             let key = state.session_keys.get(id).ok_or_else(invalid)?;
             let (session, secret) = key.open(token, now).map_err(|error| of_auth(&error))?;
             match session.access_key == claimed.as_str() {
-                true => Ok(find_session(&session, &secret, state)),
+                true => Ok(Signatory::of_session(session, secret, state).map(Arc::new)),
                 false => Err(ErrorCode::InvalidTokenId.into()),
             }
         };
@@ -272,11 +280,11 @@ impl Access {
     /// Looks somebody up. If nobody is known here, another node may have made them a moment ago.
     async fn known(
         &self,
-        find: impl Fn(&State) -> Result<Option<Holder>, S3Error>,
-    ) -> Result<Option<(Arc<State>, Holder)>, S3Error> {
+        find: impl Fn(&Arc<State>) -> Result<Option<Arc<Signatory>>, S3Error>,
+    ) -> Result<Option<(Arc<State>, Arc<Signatory>)>, S3Error> {
         let state = self.ledger.view();
-        if let Some(holder) = find(&state)? {
-            return Ok(Some((state, holder)));
+        if let Some(signatory) = find(&state)? {
+            return Ok(Some((state, signatory)));
         }
         let busy = |_| S3Error::from(ErrorCode::SlowDown);
         let _turn = self.unknown.try_acquire().map_err(busy)?;
@@ -286,60 +294,8 @@ impl Access {
         }
         let state = self.ledger.view();
         let found = find(&state)?;
-        Ok(found.map(|holder| (state, holder)))
+        Ok(found.map(|signatory| (state, signatory)))
     }
-}
-
-/// Whose a session is, if it still counts.
-fn find_session(session: &Session, secret: &SecretKey, state: &State) -> Option<Holder> {
-    let owner = &session.owner;
-    let user = match owner {
-        Owner::User(name) => Some(name.as_str()),
-        Owner::Root | Owner::Guest(..) => None,
-    };
-    let holder = || Holder {
-        owner: owner.clone(),
-        enabled: owner_of(user, state).1,
-        secret: secret.clone(),
-        session: Some(session.clone()),
-    };
-    state.identities.counts(session).then(holder)
-}
-
-/// Whose a key is that this user made, or root if it is nobody's, and whether they may do anything.
-fn owner_of(name: Option<&str>, state: &State) -> (Owner, bool) {
-    let Some(name) = name else {
-        return (Owner::Root, true);
-    };
-    let user = state.identities.users.get(name);
-    let enabled = user.is_some_and(|user| user.enabled);
-    (Owner::User(name.to_owned()), enabled)
-}
-
-fn find(claimed: &AccessKey, state: &State, now: Timestamp) -> Result<Option<Holder>, S3Error> {
-    let root = state.root.as_ref().ok_or(ErrorCode::ServiceUnavailable)?;
-    let identities = &state.identities;
-    let holder = |credential: &Credential, owner, enabled| Holder {
-        owner,
-        secret: SecretKey::new(credential.secret_key.clone()),
-        enabled,
-        session: None,
-    };
-    let name = claimed.as_str();
-    if name == root.access_key {
-        return Ok(Some(holder(root, Owner::Root, true)));
-    }
-    // Whom a directory knows has no secret to sign with.
-    let user = identities.users.get(name);
-    if let Some(user) = user.filter(|user| user.login.is_none()) {
-        let owner = Owner::User(name.to_owned());
-        return Ok(Some(holder(&user.credential, owner, user.enabled)));
-    }
-    Ok(identities.keys.get(name).map(|key| {
-        let ended = key.expires_ms.is_some_and(|end| end <= now.as_millis());
-        let (owner, enabled) = owner_of(key.owner.as_deref(), state);
-        holder(&key.credential, owner, enabled && key.enabled && !ended)
-    }))
 }
 
 #[cfg(test)]

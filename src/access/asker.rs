@@ -11,6 +11,7 @@ use ledger::State;
 use s3wire::{ErrorCode, S3Error};
 use types::{BucketName, Timestamp};
 
+use crate::access::Identified;
 use crate::policies::Policies;
 
 /// Where a request comes from.
@@ -31,12 +32,12 @@ pub struct Asker {
 
 impl Asker {
     pub(crate) fn new(
-        identity: Identity,
-        state: &State,
+        of: &Identified,
         policies: Arc<Policies>,
         context: impl FnOnce() -> Context,
     ) -> Self {
-        let root = state.root.as_ref().map(|root| root.access_key.as_str());
+        let identity = of.identity.clone();
+        let root = of.state.root.as_ref().map(|root| root.access_key.as_str());
         let key = identity.access_key().map(|key| key.as_str());
         let mut known = Context::default();
         // Root itself is asked nothing, only keys of root's are.
@@ -54,11 +55,10 @@ impl Asker {
         for (key, values) in identity.session().into_iter().flat_map(|one| &one.claims) {
             values.iter().for_each(|value| known.set(key, value));
         }
-        if let Some(name) = identity.user() {
+        if let Some((name, signatory)) = identity.user().zip(of.signatory.as_ref()) {
             set_name(&mut known, name);
-            let user = state.identities.users.get(name);
-            let login = user.and_then(|user| user.login.as_deref());
-            for group in user.iter().flat_map(|user| &user.groups) {
+            let login = signatory.login.as_deref();
+            for group in &signatory.groups {
                 known.set("aws:groups", group.as_str());
                 if login.is_some() {
                     known.set("ldap:groups", group.as_str());

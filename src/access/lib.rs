@@ -7,11 +7,11 @@ mod access;
 mod asker;
 mod encryption;
 mod error;
-mod keys;
 mod pause;
 mod policies;
 mod roll;
 mod served;
+mod signatory;
 
 pub use access::{Access, Identified};
 pub use asker::{Asker, Caller, context};

@@ -204,8 +204,10 @@ impl Policy {
             if said == Some(entry.effect) || !entry.actions.has(question.action) {
                 continue;
             }
-            let statement = self.statements.get(entry.at);
-            if statement.is_some_and(|statement| statement.speaks(self.of, question)) {
+            // The name of a bucket has a slash here that not every policy means.
+            let is_sure = entry.is_sure && !question.is_bucket;
+            let speaks = |statement: &Statement| statement.speaks(self.of, question);
+            if is_sure || self.statements.get(entry.at).is_some_and(speaks) {
                 said = Some(entry.effect);
                 if entry.effect == Effect::Deny {
                     break;

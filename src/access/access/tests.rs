@@ -1,11 +1,11 @@
 use std::collections::BTreeSet;
 
-use auth::{Action, PayloadHash, Permit, Resource, Signer};
+use auth::{Action, PayloadHash, Permit, Resource, Session, Signer};
 use drive::{Drive, Identity as DriveIdentity, Twin};
 use http::{HeaderMap, HeaderValue, Method};
 use ledger::{
-    Assignment, ClusterSecret, Command, Credential, Holder as PolicyHolder, IdentityChange,
-    LedgerConfig, ProgramKey,
+    Assignment, ClusterSecret, Command, Credential, Holder, IdentityChange, LedgerConfig,
+    ProgramKey,
 };
 use types::{DeploymentId, DriveId};
 
@@ -66,7 +66,7 @@ async fn change(access: &Access, change: IdentityChange) {
 }
 
 async fn assign(access: &Access, policy: &str) {
-    let (to, how) = (PolicyHolder::User("eve".to_owned()), Assignment::Attach);
+    let (to, how) = (Holder::User("eve".to_owned()), Assignment::Attach);
     let policies = BTreeSet::from([policy.to_owned()]);
     change(access, IdentityChange::Assign { to, how, policies }).await;
 }

@@ -31,6 +31,8 @@ pub(super) struct Entry {
     pub(super) actions: Actions,
     pub(super) effect: Effect,
     pub(super) at: usize,
+    /// Whether it speaks of every name with this beginning, whoever asks and however: then it need not be looked at.
+    pub(super) is_sure: bool,
 }
 
 /// Texts whose leads differ are in the order of these.
@@ -74,6 +76,7 @@ impl Index {
                 actions: statement.actions,
                 effect: statement.effect,
                 at,
+                is_sure: statement.is_sure_of(begin),
             };
             match index.places.last_mut().filter(|last| last.begin == begin) {
                 Some(last) => last.statements.push(entry),

@@ -101,6 +101,11 @@ impl Pattern {
         }
     }
 
+    /// Whether it is this text and `*`.
+    pub(super) fn is_all_behind(&self, begin: &str) -> bool {
+        matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == begin)
+    }
+
     /// Whether all of a text matches. Variables without a value, or with several, match nothing.
     pub(super) fn matches(&self, text: &str, context: &Context) -> bool {
         let text = self.cased(text);

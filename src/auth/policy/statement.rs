@@ -141,6 +141,16 @@ impl Statement {
         named.map(Pattern::begin).collect()
     }
 
+    /// Whether it says something to every question for one of its actions about a name that begins so.
+    pub(super) fn is_sure_of(&self, begin: &str) -> bool {
+        let takes_all = |pattern: &Pattern| pattern.is_all_behind(begin);
+        self.conditions.is_empty()
+            && !self.who.others
+            && self.who.named.contains(&Principal::Anyone)
+            && !self.resources.others
+            && self.resources.named.iter().any(takes_all)
+    }
+
     /// Whether it says something to a question for one of its actions.
     pub(super) fn speaks(&self, of: Of, question: &Question<'_>) -> bool {
         let context = question.context;

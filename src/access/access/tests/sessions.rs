@@ -125,9 +125,9 @@ async fn take(access: &Access, step: Step, children: &mut Vec<Child>) {
         }],
         Step::Assign(name, by_group) => vec![IdentityChange::Assign {
             to: if by_group {
-                PolicyHolder::Group(staff())
+                Holder::Group(staff())
             } else {
-                PolicyHolder::User(eve())
+                Holder::User(eve())
             },
             how: Assignment::Replace,
             policies: BTreeSet::from([name.to_owned()]),
