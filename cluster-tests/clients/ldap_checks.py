@@ -169,6 +169,18 @@ def a_directory_is_asked_safely_or_not_at_all():
             equal(ask(server, "ann"), "ServiceUnavailable", f"a directory that nobody vouches for, {how}")
 
 
+@check
+def a_directory_that_variables_name_no_more_lets_nobody_in():
+    with signing_in() as (server, _):
+        admin(server).attach_policy_ldap(["readwrite"], user=ANN)
+        session = server.client(**ask(server, "ann"))
+        session.list_buckets()
+        server.stop()
+        server.variables = {}
+        server.start()
+        refused("InvalidAccessKeyId", session.list_buckets)
+
+
 def writes(client, bucket):
     try:
         return bool(client.put_object(Bucket=bucket, Key="k", Body=b"x"))

@@ -1,6 +1,6 @@
 //! From a request's claim to an identity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use auth::{
     SecretKey, SessionKey, Verified, verify_scraper,
 };
 use ledger::{Ledger, State};
+use parking_lot::RwLock;
 use s3wire::{Domains, ErrorCode, S3Error};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -31,6 +32,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 pub struct Access {
     ledger: Arc<Ledger>,
     signatories: Signatories,
+    vouchers: RwLock<BTreeSet<String>>,
     policies: Arc<Policies>,
     roll: Roll,
     pauses: Pauses,
@@ -81,12 +83,24 @@ impl Access {
         Self {
             ledger,
             signatories: Signatories::default(),
+            vouchers: RwLock::default(),
             policies: Arc::default(),
             unknown: Semaphore::new(UNKNOWN_MAX),
             roll: Roll::default(),
             pauses: Pauses::default(),
             staleness_max,
         }
+    }
+
+    /// Lets in whom these services have vouched for, by what guests' names begin with, or as [`DIRECTORY`](crate::DIRECTORY).
+    /// One that is asked no more would never say that somebody has left, so their sessions and keys do not count.
+    pub fn believe_in(&self, vouchers: BTreeSet<String>) {
+        *self.vouchers.write() = vouchers;
+    }
+
+    fn lets_in(&self, signatory: &Signatory, now: Timestamp) -> bool {
+        let is_believed = |voucher| self.vouchers.read().contains(voucher);
+        signatory.is_enabled(now) && signatory.voucher().is_none_or(is_believed)
     }
 
     /// The sessions that this node knows of.
@@ -185,7 +199,7 @@ impl Access {
             Some(token) => self.signatory_of_session(claimed, token, now).await?,
         };
         let verified = verify(&signatory).map_err(|error| of_auth(&error))?;
-        if !signatory.is_enabled(now) {
+        if !self.lets_in(&signatory, now) {
             let message = "Your account is disabled; please contact your administrator.";
             return Err(S3Error::new(ErrorCode::InvalidAccessKeyId, message));
         }
@@ -206,7 +220,7 @@ impl Access {
         let state = self.ledger.view();
         let signatory = |key: &AccessKey| {
             let signatory = self.signatories.of_key(key, &state);
-            signatory.filter(|signatory| signatory.is_enabled(now))
+            signatory.filter(|signatory| self.lets_in(signatory, now))
         };
         let verified = verify_scraper(token, now, |key| Some(signatory(key)?.secret.clone()));
         let found =

@@ -19,3 +19,4 @@ pub use encryption::{encryption_of, set_encryption};
 pub use error::{of_auth, of_kms};
 pub use roll::Roll;
 pub use served::{Named, Served, claimed_key};
+pub use signatory::DIRECTORY;

@@ -9,6 +9,8 @@ use ledger::{Credential, State};
 use parking_lot::Mutex;
 use types::Timestamp;
 
+/// What a directory is called among the services that vouch for somebody.
+pub const DIRECTORY: &str = "ldap";
 /// So many are kept: more than there can be keys.
 const SIGNATORIES_MAX: usize = 40_000;
 
@@ -84,6 +86,14 @@ impl Signatory {
 
     pub(crate) fn is_enabled(&self, now: Timestamp) -> bool {
         self.enabled && self.ends_ms.is_none_or(|end| end > now.as_millis())
+    }
+
+    /// The other service that knows the owner, if it is not the ledger alone.
+    pub(crate) fn voucher(&self) -> Option<&str> {
+        match &self.owner {
+            Owner::Guest(name, _) => name.split('=').next(),
+            Owner::Root | Owner::User(_) => self.login.as_ref().map(|_| DIRECTORY),
+        }
     }
 
     pub(crate) fn signing_key(&self, scope: &Scope) -> SigningKey {

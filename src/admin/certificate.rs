@@ -9,6 +9,9 @@ use s3wire::{ErrorCode, S3Error};
 use types::Timestamp;
 use x509_parser::parse_x509_certificate;
 
+/// What the names of its guests begin with.
+pub(crate) const VOUCHER: &str = "tls";
+
 /// The certificate that a client showed when its connection began, made by an authority that is trusted for this. Whoever
 /// accepts connections puts it among the extensions of each request.
 #[derive(Debug, Clone)]
@@ -39,7 +42,7 @@ pub(crate) fn guest(
         return Err(refused("The client certificate is no longer valid."));
     }
     let policies = BTreeSet::from([name.to_owned()]);
-    Ok((Owner::Guest(format!("tls={name}"), policies), ends))
+    Ok((Owner::Guest(format!("{VOUCHER}={name}"), policies), ends))
 }
 
 #[cfg(test)]

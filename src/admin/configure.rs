@@ -8,7 +8,6 @@ use s3wire::{ErrorCode, Query, S3Error};
 use serde::Serialize;
 
 use crate::call::{Answer, Call, answer, done, time};
-use crate::providers::{disable_its_users, has_directory};
 use crate::settings::{Key, PLACES, SUBSYSTEMS, Section, Settings, Subsystem, line, wrong};
 
 /// Says that nothing has to be restarted.
@@ -230,9 +229,6 @@ pub(crate) async fn change(
         text: settings.to_string(),
     };
     propose(SettingsChange::Set(made), call).await?;
-    if has_directory(&old, call) && !has_directory(&settings, call) {
-        disable_its_users(call).await?;
-    }
     let mut answer = done();
     let applied = HeaderValue::from_static("true");
     answer.headers_mut().insert(APPLIED, applied);

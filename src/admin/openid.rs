@@ -67,9 +67,13 @@ impl Provider {
 
 /// The name of a guest: two providers may know two people by the same one. No user here can have such a name.
 pub(crate) fn name(provider: &str, subject: &str) -> String {
+    format!("{}={subject}", voucher(provider))
+}
+
+fn voucher(provider: &str) -> String {
     match provider {
-        "" => format!("openid={subject}"),
-        provider => format!("openid-{provider}={subject}"),
+        "" => "openid".to_owned(),
+        provider => format!("openid-{provider}"),
     }
 }
 
@@ -157,6 +161,11 @@ impl OpenId {
             tls: TlsConnector::from(Arc::new(tls)),
             known: Mutex::default(),
         }
+    }
+
+    /// What the names of its guests begin with.
+    pub(crate) fn voucher(&self) -> String {
+        voucher(&self.provider.name)
     }
 
     /// Fails unless the provider says its keys now.

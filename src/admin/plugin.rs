@@ -17,6 +17,9 @@ use tokio_rustls::TlsConnector;
 use crate::fetch::ask;
 use crate::openid::ROLE;
 
+/// What the names of its guests begin with.
+pub(crate) const VOUCHER: &str = "custom";
+
 /// The longest name of a guest.
 const USER_MAX: usize = 255;
 
@@ -73,7 +76,7 @@ impl Plugin {
         })?;
         let known = answered.ok_or(ErrorCode::AccessDenied)?;
         let policies = self.config.policies.clone();
-        let owner = Owner::Guest(format!("custom={}", known.user), policies);
+        let owner = Owner::Guest(format!("{VOUCHER}={}", known.user), policies);
         Ok((owner, Duration::from_secs(known.max_validity_seconds)))
     }
 

@@ -162,25 +162,6 @@ fn listed(section: Section, settings: &Settings, call: &Call) -> Option<Listed> 
     })
 }
 
-/// Whether a directory is asked by these settings, and the variables of this node.
-pub(crate) fn has_directory(settings: &Settings, call: &Call) -> bool {
-    let section = Section::parse("identity_ldap").ok();
-    let listed = section.and_then(|section| listed(section, settings, call));
-    listed.is_some_and(|listed| listed.enabled)
-}
-
-/// Nobody says any more who of them has left, and their keys would count for ever. They are back once a directory knows them.
-pub(crate) async fn disable_its_users(call: &Call) -> Result<(), S3Error> {
-    for (name, user) in call.state.identities.users.iter() {
-        if user.login.is_some() && user.enabled {
-            let (name, enabled) = (name.clone(), false);
-            call.change(ledger::IdentityChange::EnableUser { name, enabled })
-                .await?;
-        }
-    }
-    Ok(())
-}
-
 /// What counts on this node.
 fn info(section: &Section, settings: &Settings, call: &Call) -> Vec<Value> {
     let values = settings.section(section);

@@ -2,12 +2,12 @@
 //!
 //! Such a session costs the ledger nothing: its token says what it is (`auth::Session`), and any node takes it at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{Access, Caller, Served};
+use access::{Access, Caller, DIRECTORY, Served};
 use auth::{
     Action, Context, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session, Verified,
 };
@@ -26,7 +26,7 @@ use crate::certificate;
 use crate::door::{REQUEST_ID, now, request_id, whole};
 use crate::ldap::Ldap;
 use crate::openid::{self, OpenId};
-use crate::plugin::Plugin;
+use crate::plugin::{self, Plugin};
 use crate::wish::{Proof, Wish};
 
 const FORM: &[u8] = b"application/x-www-form-urlencoded";
@@ -50,6 +50,22 @@ pub struct Others {
     pub certificates: bool,
 }
 
+impl Others {
+    /// What they are called in the names of their guests.
+    fn vouchers(&self) -> BTreeSet<String> {
+        let singles = [
+            (DIRECTORY, self.ldap.is_some()),
+            (plugin::VOUCHER, self.plugin.is_some()),
+            (certificate::VOUCHER, self.certificates),
+        ];
+        let singles = singles.into_iter().filter(|(_, is_there)| *is_there);
+        let singles = singles.map(|(name, _)| name.to_owned());
+        singles
+            .chain(self.openid.iter().map(OpenId::voucher))
+            .collect()
+    }
+}
+
 /// Who gets a session.
 struct Bearer {
     grant: Grant,
@@ -71,13 +87,14 @@ pub struct TokenService {
 }
 
 impl TokenService {
-    /// By what this ledger holds. Sessions last for `life`, or as long as is asked for.
+    /// By what this ledger holds. Sessions last for `life`, or as long as is asked for. From now on `access` believes in these `others`.
     pub fn new(
         access: Arc<Access>,
         ledger: Arc<Ledger>,
         life: Option<Duration>,
         others: Others,
     ) -> Self {
+        access.believe_in(others.vouchers());
         Self {
             access,
             ledger,

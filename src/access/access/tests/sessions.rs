@@ -327,7 +327,13 @@ async fn a_guest_may_what_their_policies_allow() {
         let told = format!("{guest:?}");
         let begun = begin(&access, guest, None).await;
         let signer = (begun.name.as_str(), begun.secret);
-        let identified = identify(&access, signer, begun.token.as_deref(), NOW).await;
-        assert_eq!(may(&access, &identified), allowed, "{told}");
+        for (vouchers, allowed) in [
+            (["openid", "eve"], allowed),
+            (["openid-staff", "tls"], [false; 5]),
+        ] {
+            access.believe_in(vouchers.map(str::to_owned).into());
+            let identified = identify(&access, signer.clone(), begun.token.as_deref(), NOW).await;
+            assert_eq!(may(&access, &identified), allowed, "{told} by {vouchers:?}");
+        }
     }
 }
