@@ -157,7 +157,9 @@ def a_directory_is_asked_safely_or_not_at_all():
         name, user = new_user(server, "readwrite")
         admin(server).attach_policy_ldap(["readwrite"], user=ANN)
         session, bucket = server.client(**ask(server, "ann")), server.bucket()
+        equal(json.loads(admin(server).info())["services"]["ldap"], {"status": "online"}, "what is told of it")
         directory.stop()
+        equal("LDAP: offline." in client(server)("admin", "info", "mycluster1"), True, "what is told then")
         equal(ask(server, "ann"), "ServiceUnavailable", "nobody answers")
         equal(ask(server, name), "ServiceUnavailable", "nobody answers for others either")
         # What was given stays, and users of this deployment never ask for it.

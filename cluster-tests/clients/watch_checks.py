@@ -216,8 +216,10 @@ def every_request_is_audited_even_if_nobody_takes_records_for_a_while():
         admin(server).user_add("somebody", "a-secret-of-a-user")
         time.sleep(0.5)
         equal(keeper.records, [], "what is taken by nobody")
+        soon("it is told", lambda: json.loads(admin(server).info())["services"]["audit"] == [{"audit_webhook_A": {"status": "offline"}}])
         keeper.takes = True
         soon("what waited is taken", lambda: len(keeper.records) >= 4)
+        soon("that is told", lambda: "audit_webhook_A: online." in client(server)("admin", "info", "mycluster1"))
         records = {record["api"]["name"]: record for _, record in keeper.records}
         equal({token for token, _ in keeper.records}, {"Bearer t"}, "the token")
         put = records["PutObject"]

@@ -1,16 +1,21 @@
 //! How the deployment is, in MinIO's words.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ledger::{State, weakness};
 use s3wire::{ErrorCode, S3Error};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 use types::Holdings;
 
 use crate::call::{Answer, Call, answer, time};
 use crate::deployment::{Drive, DriveState, Inventory, Node, NodeState, Pool};
 use crate::master_keys;
+
+/// Whoever asks how things are does so most of all when a directory hangs.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(2);
 
 /// What the deployment is as a whole.
 pub(crate) async fn info(call: &Call) -> Result<Answer, S3Error> {
@@ -60,7 +65,7 @@ pub(crate) async fn document(call: &Call) -> Result<Value, S3Error> {
         deployment: &call.state.deployment,
         buckets: json!({ "count": call.state.buckets.len() }),
         held,
-        services: json!({ "kmsStatus": [master_keys::service(&call.keyring)] }),
+        services: services(call).await,
         backend: json!({
             "backendType": "Erasure",
             "onlineDisks": online,
@@ -74,6 +79,23 @@ pub(crate) async fn document(call: &Call) -> Result<Value, S3Error> {
         pools: rooms(drives()),
     };
     serde_json::to_value(&info).map_err(|_| ErrorCode::InternalError.into())
+}
+
+/// What this node relies on, and whether that answers.
+async fn services(call: &Call) -> Value {
+    let status = |answers: bool| json!({ "status": if answers { "online" } else { "offline" } });
+    let mut services = json!({ "kmsStatus": [master_keys::service(&call.keyring)], "ldap": {} });
+    if let Some(directory) = &call.directory {
+        let probed = timeout(DIRECTORY_WAIT, directory.probe()).await;
+        services["ldap"] = status(matches!(probed, Ok(Ok(()))));
+    }
+    let webhooks = call.deployment.webhooks();
+    for kind in ["audit", "logger"] {
+        let of_kind = webhooks.iter().filter(|(name, _)| name.starts_with(kind));
+        let told = of_kind.map(|(name, takes)| json!({ name: status(*takes) }));
+        services[kind] = told.collect();
+    }
+    services
 }
 
 /// A node as clients read it.

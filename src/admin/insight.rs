@@ -37,6 +37,9 @@ pub trait Insight: Send + Sync + 'static {
     /// What the drives have of a key.
     fn inspect(&self, bucket: BucketId, key: ObjectKey) -> Asked<Result<Rows, String>>;
 
+    /// The webhooks of this node by their names, and whether each took the last record.
+    fn webhooks(&self) -> BTreeMap<String, bool>;
+
     /// Returns when this node begins to stop.
     fn ends(&self) -> Asked<()>;
 }

@@ -1,5 +1,6 @@
 //! A record of every request, for those who keep what was done.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -82,6 +83,13 @@ impl Audit {
     /// Lets the last records go, if they do so soon.
     pub(crate) async fn rest(&self) {
         join_all(self.keepers().iter().map(|outbox| outbox.rest(REST_WITHIN))).await;
+    }
+
+    /// Those of requests and of the log by their names, and whether each took the last record.
+    pub(crate) fn webhooks(&self) -> BTreeMap<String, bool> {
+        let mut all = self.requests.taking();
+        all.append(&mut self.log.taking());
+        all
     }
 
     pub(crate) fn facts(&self) -> Vec<OutboxFacts> {

@@ -39,6 +39,14 @@ impl Outboxes {
         self.named.read().clone()
     }
 
+    /// Their names, and whether the last record of each was taken where it was sent.
+    pub(crate) fn taking(&self) -> BTreeMap<String, bool> {
+        let (named, opened) = (self.now(), self.opened.lock());
+        let is_named = |(outbox, _): &&Opened| named.iter().any(|it| Arc::ptr_eq(it, outbox));
+        let told = |(outbox, postman): &Opened| (outbox.name.clone(), postman.is_taken());
+        opened.values().filter(is_named).map(told).collect()
+    }
+
     /// These take records from now on. One that cannot be had goes on as it was, if it was.
     pub(crate) fn tune(&self, webhooks: &[Webhook], authorities: &[PathBuf]) -> io::Result<()> {
         let all: Vec<_> = webhooks

@@ -103,6 +103,10 @@ impl Postman {
         }
     }
 
+    pub(super) fn is_taken(&self) -> bool {
+        self.is_taken.load(Ordering::Relaxed)
+    }
+
     /// Goes another way from now on, with what waits, too.
     pub(super) fn redirect(&self, route: Route) {
         *self.route.write() = Arc::new(route);

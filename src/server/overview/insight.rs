@@ -126,6 +126,10 @@ impl Insight for Overview {
         })
     }
 
+    fn webhooks(&self) -> BTreeMap<String, bool> {
+        self.node.sources.told.audit.webhooks()
+    }
+
     fn ends(&self) -> Asked<()> {
         let mut draining = self.node.draining.clone();
         Box::pin(async move {

@@ -78,6 +78,7 @@ fn lines(info: &Value) -> Vec<String> {
         lines.push(String::new());
     }
     lines.extend(keys(&info["services"]["kmsStatus"][0]));
+    lines.extend(services(&info["services"]));
     let count = |name: &str| info[name]["count"].as_u64().unwrap_or(0);
     let backend = |name: &str| info["backend"][name].as_u64().unwrap_or(0);
     if let Some(used) = info["usage"]["size"].as_u64() {
@@ -113,6 +114,18 @@ fn keys(status: &Value) -> Option<String> {
         Some(remark) => format!("{line} {remark}"),
         None => line,
     })
+}
+
+/// The directory and the webhooks, and whether they answer.
+fn services(services: &Value) -> Vec<String> {
+    let kinds = ["audit", "logger"].into_iter();
+    let webhooks = kinds.filter_map(|kind| services[kind].as_array()).flatten();
+    let webhooks = webhooks.filter_map(Value::as_object).flatten();
+    let webhooks = webhooks.map(|(name, told)| (name.as_str(), told));
+    let all = [("LDAP", &services["ldap"])].into_iter().chain(webhooks);
+    let line =
+        |(name, told): (&str, &Value)| Some(format!("{name}: {}.", told["status"].as_str()?));
+    all.filter_map(line).collect()
 }
 
 /// The two largest units of a time.
