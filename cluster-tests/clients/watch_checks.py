@@ -180,14 +180,16 @@ def no_secret_is_in_what_operators_see():
 
 
 class Keeper(http.server.BaseHTTPRequestHandler):
-    """Takes records, once it is told to."""
+    """Takes records, once it is told to; no more than two at a time."""
 
     def do_POST(self):
-        record = self.rfile.read(int(self.headers["content-length"]))
+        lines = self.rfile.read(int(self.headers["content-length"])).splitlines()
         self.server.gate.wait(60)
-        if self.server.takes:
-            self.server.records.append((self.headers["authorization"], json.loads(record)))
-        self.send_response(200 if self.server.takes else 503)
+        self.server.batches.add(len(lines))
+        status = 503 if not self.server.takes else 413 if len(lines) > 2 else 200
+        if status == 200:
+            self.server.records.extend([(self.headers["authorization"], json.loads(line)) for line in lines])
+        self.send_response(status)
         self.send_header("content-length", "0")
         self.end_headers()
 
@@ -198,7 +200,7 @@ class Keeper(http.server.BaseHTTPRequestHandler):
 def new_keeper():
     """Somebody who keeps records, but none yet; and where."""
     keeper = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Keeper)
-    keeper.takes, keeper.records, keeper.gate = False, [], threading.Event()
+    keeper.takes, keeper.records, keeper.batches, keeper.gate = False, [], set(), threading.Event()
     keeper.gate.set()
     threading.Thread(target=keeper.serve_forever, daemon=True).start()
     return keeper, f"http://127.0.0.1:{keeper.server_port}/audit"
@@ -221,7 +223,7 @@ def every_request_is_audited_even_if_nobody_takes_records_for_a_while():
         soon("what waited is taken", lambda: len(keeper.records) >= 4)
         soon("that is told", lambda: "audit_webhook_A: online." in client(server)("admin", "info", "mycluster1"))
         records = {record["api"]["name"]: record for _, record in keeper.records}
-        equal({token for token, _ in keeper.records}, {"Bearer t"}, "the token")
+        equal(({token for token, _ in keeper.records}, keeper.batches), ({"Bearer t"}, {1}), "the token, and records in a request")
         put = records["PutObject"]
         equal((put["api"]["bucket"], put["api"]["object"], put["api"]["statusCode"], put["accessKey"], put["api"]["rx"] >= 100),
               (bucket, "a/b c", 200, USER, True), "the record of a PUT")
@@ -254,6 +256,21 @@ def who_takes_records_slowly_holds_nobody_up_and_has_each_once():
         soon("all records are taken", lambda: len(taken()) >= len(asked))
         equal(server.sample("node", "minio_audit_failed_messages{"), 0, "records that are lost")
         equal(sorted(taken()), sorted(asked), "each request once")
+    keeper.shutdown()
+
+
+@check
+def records_travel_together_where_a_batch_size_says_so():
+    keeper, endpoint = new_keeper()
+    with Server(drives=1) as server:
+        mc, bucket = client(server), server.bucket()
+        mc("admin", "config", "set", "mycluster1", "audit_webhook:a", f"endpoint={endpoint}", "batch_size=3", "retry_interval=100ms", "comment=ours")
+        equal("comment=ours" in mc("admin", "config", "get", "mycluster1", "audit_webhook:a"), True, "the comment")
+        for number in range(40):
+            server.signed("PUT", f"/{bucket}/{number}", b"")
+        keeper.takes = True
+        soon("all are taken", lambda: sum(record["api"]["name"] == "PutObject" for _, record in keeper.records) == 40)
+        equal(max(keeper.batches), 3, "records in a request, which was too large")
     keeper.shutdown()
 
 

@@ -8,7 +8,9 @@ use s3wire::{ErrorCode, Query, S3Error};
 use serde::Serialize;
 
 use crate::call::{Answer, Call, answer, done, time};
-use crate::settings::{Key, PLACES, SUBSYSTEMS, Section, Settings, Subsystem, line, wrong};
+use crate::settings::{
+    COMMENT, Key, PLACES, SUBSYSTEMS, Section, Settings, Subsystem, line, wrong,
+};
 
 /// Says that nothing has to be restarted.
 const APPLIED: &str = "x-minio-config-applied";
@@ -198,7 +200,8 @@ fn told(section: &Section, settings: &Settings, call: &Call, with_secrets: bool)
         (key.name, shown)
     };
     let text: String = variables.collect();
-    text + &line(section, keys.map(value)) + "\n"
+    let values = keys.map(value).filter(|told| *told != (COMMENT.name, ""));
+    text + &line(section, values) + "\n"
 }
 
 async fn replace(call: &Call, text: &str) -> Result<Answer, S3Error> {

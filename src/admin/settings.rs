@@ -10,7 +10,7 @@ use std::fmt::{self, Write};
 use s3wire::{ErrorCode, S3Error};
 
 use crate::fetch::names_link_local;
-pub(crate) use known::{HIDDEN, PLACES};
+pub(crate) use known::{COMMENT, HIDDEN, PLACES};
 pub use known::{Key, SUBSYSTEMS, Subsystem};
 
 /// What the only one of a subsystem is called, or the first of several.

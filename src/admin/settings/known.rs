@@ -65,6 +65,9 @@ impl Key {
     }
 }
 
+/// Told only where somebody has written one.
+pub(crate) const COMMENT: Key = Key::new("comment", "", "sentence", "for people");
+
 const WEBHOOK: &[Key] = &[
     Key::new(
         "enable",
@@ -92,6 +95,12 @@ const WEBHOOK: &[Key] = &[
         "path",
         "the directory in which records wait on each node",
     ),
+    Key::new(
+        "batch_size",
+        "1",
+        "number",
+        "how many records one request may have, a line each",
+    ),
     Key::new("queue_size", "", "number", "how many may wait"),
     Key::new(
         "max_retry",
@@ -106,6 +115,7 @@ const WEBHOOK: &[Key] = &[
         "duration",
         "how long an answer may take",
     ),
+    COMMENT,
 ];
 
 /// All settings, by the names of their subsystems.
@@ -225,7 +235,7 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
                 "duration",
                 "how often it is asked who is still there",
             ),
-            Key::new("comment", "", "sentence", "for people"),
+            COMMENT,
         ],
     },
     Subsystem {
@@ -290,7 +300,7 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
                 "the policies of all its users, whatever is claimed",
             ),
             Key::new("display_name", "", "string", "what people call it"),
-            Key::new("comment", "", "sentence", "for people"),
+            COMMENT,
         ],
     },
     Subsystem {
@@ -307,6 +317,7 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
             ),
             Key::new("role_policy", "", "csv", "the policies of its guests"),
             Key::new("role_id", "", "string", "the name of their role"),
+            COMMENT,
         ],
     },
     Subsystem {
@@ -319,12 +330,10 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
         name: "region",
         about: "what old manuals say for site",
         is_many: false,
-        keys: &[Key::new(
-            "name",
-            "",
-            "string",
-            "the region, unless site has one",
-        )],
+        keys: &[
+            Key::new("name", "", "string", "the region, unless site has one"),
+            COMMENT,
+        ],
     },
     Subsystem {
         name: "scanner",
@@ -341,12 +350,15 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
         name: "site",
         about: "where the deployment is",
         is_many: false,
-        keys: &[Key::new(
-            "region",
-            "",
-            "string",
-            "the region of signatures; any without it",
-        )],
+        keys: &[
+            Key::new(
+                "region",
+                "",
+                "string",
+                "the region of signatures; any without it",
+            ),
+            COMMENT,
+        ],
     },
     Subsystem {
         name: "storage_class",
@@ -365,6 +377,7 @@ pub const SUBSYSTEMS: [Subsystem; 11] = [
                 "string",
                 "that of objects with the class REDUCED_REDUNDANCY",
             ),
+            COMMENT,
         ],
     },
 ];

@@ -54,7 +54,6 @@ const NAMES: &[(&str, Standing)] = &[
     ("FS_OSYNC", Moot),
     ("HEAL_BITROTSCAN", Read),
     ("IDENTITY_LDAP_CHECK_INTERVAL", Read),
-    ("IDENTITY_LDAP_COMMENT", Moot),
     ("IDENTITY_LDAP_ENABLE", Read),
     ("IDENTITY_LDAP_GROUP_SEARCH_BASE_DN", Read),
     ("IDENTITY_LDAP_GROUP_SEARCH_FILTER", Read),
@@ -68,7 +67,6 @@ const NAMES: &[(&str, Standing)] = &[
     ("IDENTITY_LDAP_USER_DN_SEARCH_FILTER", Read),
     ("IDENTITY_MAX_STALENESS", Read),
     ("IDENTITY_PLUGIN_AUTH_TOKEN", Read),
-    ("IDENTITY_PLUGIN_COMMENT", Moot),
     ("IDENTITY_PLUGIN_ENABLE", Read),
     ("IDENTITY_PLUGIN_ROLE_ID", Read),
     ("IDENTITY_PLUGIN_ROLE_POLICY", Read),
@@ -120,7 +118,7 @@ const FAMILIES: &[(&str, Standing)] = &[
     ("API_ROOT_ACCESS", Needed),
     ("API_", Later),
     ("AUDIT_WEBHOOK_AUTH_TOKEN", Read),
-    ("AUDIT_WEBHOOK_BATCH_SIZE", Later),
+    ("AUDIT_WEBHOOK_BATCH_SIZE", Read),
     ("AUDIT_WEBHOOK_CLIENT_", Read),
     ("AUDIT_WEBHOOK_ENABLE", Read),
     ("AUDIT_WEBHOOK_ENDPOINT", Read),
@@ -146,7 +144,6 @@ const FAMILIES: &[(&str, Standing)] = &[
     ("IDENTITY_OPENID_CLAIM_USERINFO", Read),
     ("IDENTITY_OPENID_CLIENT_ID", Read),
     ("IDENTITY_OPENID_CLIENT_SECRET", Moot),
-    ("IDENTITY_OPENID_COMMENT", Moot),
     ("IDENTITY_OPENID_CONFIG_URL", Read),
     ("IDENTITY_OPENID_DISPLAY_NAME", Moot),
     ("IDENTITY_OPENID_ENABLE", Read),
@@ -158,6 +155,7 @@ const FAMILIES: &[(&str, Standing)] = &[
     ("KMS_", Needed),
     ("LAMBDA_", Later),
     ("LOGGER_WEBHOOK_AUTH_TOKEN", Read),
+    ("LOGGER_WEBHOOK_BATCH_SIZE", Read),
     ("LOGGER_WEBHOOK_CLIENT_", Read),
     ("LOGGER_WEBHOOK_ENABLE", Read),
     ("LOGGER_WEBHOOK_ENDPOINT", Read),
@@ -179,7 +177,9 @@ const FAMILIES: &[(&str, Standing)] = &[
 /// What setting a variable to `value` does; `name` comes without its prefix. An empty value is
 /// as good as none, and a feature that is switched off need not be there.
 pub(crate) fn standing(name: &str, value: &str) -> Standing {
-    if is_service_link(name, value) {
+    // Each subsystem, and each of its targets, may have one for people.
+    let is_comment = name.split('_').skip(1).any(|word| word == "COMMENT");
+    if is_comment || is_service_link(name, value) {
         return Moot;
     }
     if key_servers::reads(name) {

@@ -39,6 +39,8 @@ pub struct Webhook {
     pub token: Option<Secret>,
     /// The certificate that this server shows there, and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// How many records one request may have; one at least.
+    pub batch_size: usize,
     /// How many records may wait.
     pub queue_size: usize,
     /// The directory in which they wait, if not in the usual place.
@@ -102,7 +104,7 @@ fn webhook(settings: &Settings<'_>, family: &str, target: &str) -> Result<Option
         (Some(one), None) => return Err(one.alone(&name("CLIENT_KEY"))),
         (None, Some(one)) => return Err(one.alone(&name("CLIENT_CERT"))),
     };
-    let queue_size = count("QUEUE_SIZE")?.and_then(|size| usize::try_from(size).ok());
+    let size = |what: &str| count(what).map(|size| usize::try_from(size?).ok());
     let queue_dir = value("QUEUE_DIR").map(|setting| PathBuf::from(setting.value));
     let usual = if queue_dir.is_some() || family == "AUDIT_WEBHOOK" {
         ON_DISK
@@ -114,7 +116,8 @@ fn webhook(settings: &Settings<'_>, family: &str, target: &str) -> Result<Option
         endpoint: endpoint.read(url, "a URL of http or https")?,
         token: value("AUTH_TOKEN").map(|token| Secret::new(token.value)),
         certificate,
-        queue_size: queue_size.unwrap_or(usual),
+        batch_size: size("BATCH_SIZE")?.unwrap_or(1),
+        queue_size: size("QUEUE_SIZE")?.unwrap_or(usual),
         queue_dir,
         retries_max: count("MAX_RETRY")?,
         pause: time("RETRY_INTERVAL", 3)?,

@@ -30,6 +30,13 @@ const REFUSALS: [StatusCode; 3] = [
     StatusCode::UNPROCESSABLE_ENTITY,
 ];
 
+#[derive(PartialEq)]
+enum Fate {
+    Taken,
+    Refused,
+    GivenUp,
+}
+
 pub(super) struct Postman {
     route: RwLock<Arc<Route>>,
     /// Whether the last record was taken: only changes are logged.
@@ -72,14 +79,14 @@ impl Route {
         })
     }
 
-    async fn post(&self, record: Bytes) -> io::Result<StatusCode> {
+    async fn post(&self, lines: Bytes) -> io::Result<StatusCode> {
         let mut request = Request::post(self.webhook.endpoint.clone())
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("sarsen/", env!("CARGO_PKG_VERSION")));
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, token);
         }
-        let request = request.body(Full::new(record)).map_err(io::Error::other)?;
+        let request = request.body(Full::new(lines)).map_err(io::Error::other)?;
         let exchange = async {
             let answer = self.client.request(request).await;
             let answer = answer.map_err(io::Error::other)?;
@@ -114,30 +121,47 @@ impl Postman {
 
     /// Sends records, several at a time. Says how many were taken.
     pub(super) async fn deliver_all(&self, records: Vec<Bytes>) -> usize {
-        let sent = stream::iter(records).map(|record| self.deliver(record));
-        let sent: Vec<bool> = sent.buffer_unordered(SENT_AT_ONCE).collect().await;
-        sent.into_iter().filter(|is_taken| *is_taken).count()
+        let batch_size = self.route.read().webhook.batch_size;
+        let batches: Vec<_> = records.chunks(batch_size).map(<[Bytes]>::to_vec).collect();
+        let sent = stream::iter(batches).map(|batch| self.deliver_batch(batch));
+        let sent: Vec<usize> = sent.buffer_unordered(SENT_AT_ONCE).collect().await;
+        sent.into_iter().sum()
     }
 
-    /// Sends a record until it is taken, or as often as it may be sent. Says whether it was taken.
-    async fn deliver(&self, record: Bytes) -> bool {
+    /// The same of one batch. It may be refused for its size, or for one record: that must not cost the others.
+    async fn deliver_batch(&self, batch: Vec<Bytes>) -> usize {
+        match self.deliver(batch.join(&b'\n').into()).await {
+            Fate::Taken => batch.len(),
+            Fate::Refused if batch.len() > 1 => {
+                let mut taken = 0;
+                for record in batch {
+                    taken += usize::from(self.deliver(record).await == Fate::Taken);
+                }
+                taken
+            }
+            Fate::Refused | Fate::GivenUp => 0,
+        }
+    }
+
+    /// Sends lines until they are taken, or as often as they may be sent.
+    async fn deliver(&self, lines: Bytes) -> Fate {
         let mut retries = 0;
         loop {
             let route = Arc::clone(&self.route.read());
             let name = &route.webhook.name;
-            let why = match route.post(record.clone()).await {
+            let why = match route.post(lines.clone()).await {
                 Ok(status) if status.is_success() => {
                     if !self.is_taken.swap(true, Ordering::Relaxed) {
                         tracing::info!(name, "records are taken again");
                     }
-                    return true;
+                    return Fate::Taken;
                 }
                 Ok(status) if REFUSALS.contains(&status) => {
                     // The log may be what is sent there: a line for each refusal would be refused, too, for ever.
                     if self.is_taken.swap(false, Ordering::Relaxed) {
-                        tracing::warn!(name, %status, "records are refused, and lost");
+                        tracing::warn!(name, %status, "records are refused; those that are so alone are lost");
                     }
-                    return false;
+                    return Fate::Refused;
                 }
                 Ok(status) => format!("it answers {status}"),
                 Err(error) => error.to_string(),
@@ -146,7 +170,7 @@ impl Postman {
                 tracing::warn!(name, why, "records are not taken, and wait");
             }
             if route.webhook.retries_max == Some(retries) {
-                return false;
+                return Fate::GivenUp;
             }
             retries += 1;
             sleep(route.webhook.pause).await;
