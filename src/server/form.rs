@@ -2,6 +2,7 @@
 
 mod look;
 mod pools;
+mod rolled_back;
 mod secret;
 mod sets;
 mod shares;
@@ -28,6 +29,7 @@ use crate::seat::{NOBODY, Seat, identity_at};
 
 pub(crate) use look::{EMPTY, MOUNT_MISSING};
 pub(crate) use pools::{has_fewer_pools, remember_pools};
+pub(crate) use rolled_back::reopen_rolled_back;
 pub(crate) use secret::Keeping;
 pub use secret::SecretError;
 pub(crate) use sets::{Set, seat_among};
@@ -547,44 +549,6 @@ pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], FormError> {
     let mut bytes = [0; LEN];
     getrandom::fill(&mut bytes).map_err(|_| FormError::Randomness)?;
     Ok(bytes)
-}
-
-/// Finds drives that know less than their peers remember of their seats: restored from a copy,
-/// rolled back by what lies below them, or new. They are opened again as empty ones: they do not
-/// vote, and their log goes on behind what was remembered.
-pub(crate) fn reopen_rolled_back(formed: &Formed) {
-    for seat in formed.own() {
-        let Some(drive) = seat.local() else { continue };
-        let identity = drive.identity();
-        let remembered = remembered(formed, &identity);
-        if drive.positions().0 >= remembered {
-            continue;
-        }
-        drop(drive);
-        // Here nobody waits for anything but this.
-        drop(seat.leave("being opened again"));
-        let options = Options {
-            position: remembered,
-            ..formed.options.clone()
-        };
-        match open_one(seat.path(), &identity, &options) {
-            Ok(drive) => seat.take(drive),
-            Err(error) => {
-                tracing::error!(path = %seat.path().display(), error, "a drive is offline");
-                seat.leave(&error);
-            }
-        }
-    }
-}
-
-/// The highest position of a seat that its peers know of.
-fn remembered(formed: &Formed, identity: &Identity) -> u64 {
-    let set = seat_among(&formed.sets, identity).and_then(|(set, _)| formed.sets.get(set));
-    let peers = set.into_iter().flat_map(|set| &set.seats);
-    let peers = peers.filter(|peer| peer.identity().place != identity.place);
-    let known = peers.flat_map(|peer| peer.positions().1);
-    let known = known.filter(|(place, _)| *place == identity.place);
-    known.map(|(_, position)| position).max().unwrap_or(0)
 }
 
 #[cfg(test)]
