@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{Dir, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 /// Only the server's user reads a drive.
@@ -39,6 +39,24 @@ pub(super) fn make_directory(at: impl AsFd, name: &str) -> Result<(), Errno> {
 pub(super) fn create_file(at: impl AsFd, name: &str, extra: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | extra;
     rustix::fs::openat(at, name, flags, FILE_MODE)
+}
+
+/// Removes a file, if it is there.
+pub(super) fn remove_file(at: impl AsFd, name: &str) -> Result<(), Errno> {
+    match rustix::fs::unlinkat(at, name, AtFlags::empty()) {
+        Err(Errno::NOENT) => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Makes `name` these bytes, whole and durable, by way of `new`.
+pub(super) fn replace_file(at: &OwnedFd, name: &str, new: &str, bytes: &[u8]) -> Result<(), Errno> {
+    remove_file(at, new)?;
+    let file = create_file(at, new, OFlags::empty())?;
+    write_all(&file, bytes, 0)?;
+    rustix::fs::fsync(&file)?;
+    rustix::fs::renameat(at, new, at, name)?;
+    rustix::fs::fsync(at)
 }
 
 /// The names in a directory, but for `.` and `..` and those that are not UTF-8 (which this room

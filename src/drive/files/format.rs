@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FlockOperation, IFlags, OFlags};
+use rustix::fs::{AtFlags, FlockOperation, IFlags};
 use rustix::io::Errno;
 use types::Geometry;
 
@@ -191,15 +191,13 @@ pub(super) fn keep_identity(root: &OwnedFd, formatted: &Formatted) -> Result<boo
 }
 
 fn write_identity(directory: &OwnedFd, formatted: &Formatted) -> Result<(), Errno> {
-    match rustix::fs::unlinkat(directory, IDENTITY_NEW, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => {}
-        Err(errno) => return Err(errno),
-    }
-    let file = entries::create_file(directory, IDENTITY_NEW, OFlags::empty())?;
-    entries::write_all(&file, formatted.render().as_bytes(), 0)?;
-    rustix::fs::fsync(&file)?;
-    rustix::fs::renameat(directory, IDENTITY_NEW, directory, identity::FILE_NAME)?;
-    rustix::fs::fsync(directory)
+    let text = formatted.render();
+    entries::replace_file(
+        directory,
+        identity::FILE_NAME,
+        IDENTITY_NEW,
+        text.as_bytes(),
+    )
 }
 
 /// Creates `path` and what is missing above it, each new name durable.

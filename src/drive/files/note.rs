@@ -7,7 +7,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
 use super::entries;
@@ -49,15 +48,10 @@ impl Note {
     /// Makes it these bytes, or gone.
     pub(super) fn set(self, root: &OwnedFd, bytes: Option<&[u8]>) -> Result<(), Errno> {
         let (name, new) = self.names();
-        remove(root, new)?;
-        let Some(bytes) = bytes else {
-            return remove(root, name);
-        };
-        let file = entries::create_file(root, new, OFlags::empty())?;
-        entries::write_all(&file, bytes, 0)?;
-        rustix::fs::fsync(&file)?;
-        rustix::fs::renameat(root, new, root, name)?;
-        rustix::fs::fsync(root)
+        match bytes {
+            Some(bytes) => entries::replace_file(root, name, new, bytes),
+            None => entries::remove_file(root, new).and_then(|()| entries::remove_file(root, name)),
+        }
     }
 
     /// The note in the directory at `path`, if there is one.
@@ -84,13 +78,6 @@ impl Note {
 pub(super) fn is_note(name: &str) -> bool {
     let mut notes = Note::ALL.into_iter().map(Note::names);
     notes.any(|(file, new)| name == file || name == new)
-}
-
-fn remove(root: &OwnedFd, name: &str) -> Result<(), Errno> {
-    match rustix::fs::unlinkat(root, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => Ok(()),
-        Err(errno) => Err(errno),
-    }
 }
 
 #[cfg(test)]
