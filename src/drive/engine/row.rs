@@ -147,8 +147,7 @@ impl<'b> SealedRow<'b> {
             segment: fields.u64()?,
             bytes: fields.u32()?,
         };
-        // Zeros, which no hash covers.
-        fields.bytes(4)?;
+        fields.zeros(4)?;
         let register_len = usize::from(fields.u16()?);
         fields.zeros(2)?;
         let (files_len, tail_len) = (fields.len()?.checked_mul(16)?, fields.len()?);

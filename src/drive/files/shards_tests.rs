@@ -9,6 +9,7 @@ use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
+use super::header::Header;
 use super::identity::tests::{format_at, sample};
 use super::open_files::OpenFile;
 use super::shards::read_frames;
@@ -277,6 +278,14 @@ fn every_flipped_byte_of_a_header_is_found() {
             "byte {at}"
         );
     }
+}
+
+#[test]
+fn a_sound_header_that_names_no_register_is_corrupt() {
+    let fixture = Fixture::new();
+    let header = Header::new(&sample().identity, data(1), vec![7; 40], 0);
+    let named = fixture.files.register_of(&header);
+    assert!(matches!(named, Err(Error::Corrupt(_))));
 }
 
 #[test]
