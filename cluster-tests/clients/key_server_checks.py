@@ -15,6 +15,7 @@ from client_checks import client
 from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, sign, soon
 from key_protocols import AwsGate, Azure, Google, Kes, Kubernetes
 from key_servers import Bao, Moto
+from sse_checks import does_not_start
 
 UNAVAILABLE, MISSING, WRONG = "ServiceUnavailable", "KMS.NotFoundException", "KMS.InvalidCiphertextException"
 
@@ -174,6 +175,9 @@ def key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
         node.key("create", "other")
         node.works()
         node.mc("admin", "kms", "rewrap", "mycluster1")
+        node.stop()
+        node.variables = {}
+        does_not_start(node, "objects need the master key vault-transit/main, and no key server of the kind vault-transit is configured")
         node.use(settings(TOKEN=bao.token()))
         node.works()
         node.hides(token, kubernetes.token)
@@ -203,6 +207,7 @@ def key_server_aws_kms_hands_over_to_secrets_manager():
         node.mc("admin", "kms", "rewrap", "mycluster1")
         node.key("rotate")
         token = node.file("token", "pod-token")
+        node.stop()
         node.use(settings(SERVICE="secrets"), AWS_CONTAINER_CREDENTIALS_FULL_URI=f"{gate.url}/v1/credentials", AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=token)
         node.works()
         moto.secrets.delete_secret(SecretId="sarsen/main")

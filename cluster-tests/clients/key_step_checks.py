@@ -96,7 +96,7 @@ def a_rewrap_dies_at_every_step():
             known.add(name)
             equal(ended_job(server, name)[1:], (0, {"static/mine": 2}), step)
             # The version before is gone for good.
-            server.kill()
+            server.stop()
             server.variables |= static(version + 1, version)
             server.start()
             read(server, objects, step)

@@ -14,7 +14,7 @@ from key_server_checks import MISSING, UNAVAILABLE, Node
 from key_servers import Bao
 from key_step_checks import ended_job
 from rewrap_checks import ALIAS, restart, static
-from sse_checks import CANARY, found_nowhere, memory
+from sse_checks import CANARY, does_not_start, found_nowhere, memory
 
 
 @check
@@ -46,9 +46,10 @@ def a_static_key_comes_from_the_file_that_minio_names():
         restart(server, {"MINIO_KMS_SECRET_KEY_FILE": str(file)})
         s3.put_object(Body=CANARY, **at)
         file.write_text(static(2)["SARSEN_KMS_SECRET_KEY"])
-        restart(server, server.variables)
-        refused("KMS.InvalidCiphertextException", s3.get_object, **at)
-        restart(server, static(1))
+        server.stop()
+        does_not_start(server, "objects need the master key static/mine#")
+        server.variables = static(1)
+        server.start()
         equal(s3.get_object(**at)["Body"].read(), CANARY, "with the same key in a variable")
 
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from admin_checks import SECRET, admin, new_user
 from client_checks import client
 from harness import KIB, MIB, Server, body, check, equal, refused, sign, soon
-from sse_checks import CANARY, decoded, found_nowhere, load_census
+from sse_checks import CANARY, decoded, found_nowhere, load_census, start_without
 from watch_checks import new_keeper
 
 ALIAS = "mycluster1"
@@ -94,7 +94,9 @@ def a_rewrap_frees_old_keys_and_changes_nothing_else():
         before = everything(s3, bucket)
         equal(rewrap(mc), (0, 0, {"static/mine": 5}), "what the upload became")
         mc.refused("SARSEN_KMS_SECRET_KEY", "admin", "kms", "key", "rotate", ALIAS)
-        restart(server, static(2))
+        server.stop()
+        server.variables = static(2)
+        start_without(server, "SARSEN_KMS_SECRET_KEY has only static/mine#")
         refused("KMS.InvalidCiphertextException", s3.get_object, Bucket=bucket, Key="parts")
         mc.refused("keep the old keys", "admin", "kms", "rewrap", ALIAS)
         restart(server, static(2, 1))

@@ -236,6 +236,28 @@ def decoded(census, server, outer):
     return found
 
 
+def does_not_start(server, words, untouched=None):
+    """And writes nothing to these drives, or to any. Returns its last line."""
+    def files():
+        return {path: path.stat().st_mtime_ns for drive in untouched or server.drives for path in drive.rglob("*")}
+
+    before = files()
+    try:
+        server.start()
+    except AssertionError as error:
+        line = str(error).splitlines()[-1]
+        equal((words in line, files()), (True, before), str(error))
+        return line
+    raise AssertionError(f"it starts, and should say: {words}")
+
+
+def start_without(server, words):
+    """Gives up the master key that a start asks for in these words."""
+    server.variables["SARSEN_KMS_GIVEN_UP"] = does_not_start(server, words).rpartition("SARSEN_KMS_GIVEN_UP=")[2]
+    server.start()
+    del server.variables["SARSEN_KMS_GIVEN_UP"]
+
+
 def found_nowhere(server, *secrets, below=None):
     for path in (path for home in below or [server.home] for path in home.rglob("*") if path.is_file()):
         content = path.read_bytes()
@@ -411,7 +433,12 @@ def operators_keys_come_and_go():
         equal(s3.get_object(Bucket=bucket, Key="old")["Body"].read(), data, "by the old key")
         s3.put_object(Bucket=bucket, Key="new", Body=data)
         server.stop()
+        del server.variables["SARSEN_KMS_SECRET_KEY"]
+        does_not_start(server, ", and SARSEN_KMS_SECRET_KEY is not set: give it until")
         server.variables["SARSEN_KMS_SECRET_KEY"] = keys("b")
+        start_without(server, "objects need the master key static/a#")
+        found_nowhere(server, b"static/", below=server.drives)
+        server.stop()
         server.start()
         equal(s3.get_object(Bucket=bucket, Key="new")["Body"].read(), data, "by the new key")
         refused("KMS.NotFoundException", s3.get_object, Bucket=bucket, Key="old")

@@ -8,7 +8,7 @@ import tarfile
 from harness import KIB, MIB, ROOT, Server, body, check, equal, soon
 from pool_checks import fill, order, same, settled
 from repair_checks import PUBLIC, census, empty, healed
-from sse_checks import found_nowhere
+from sse_checks import does_not_start, found_nowhere
 
 SHARE = "sarsen.share"
 
@@ -16,15 +16,6 @@ SHARE = "sarsen.share"
 def counted(*drives):
     """What the census says that has these drives, and nothing else."""
     return subprocess.run([sys.executable, ROOT / "scripts/census", "--all", *drives], capture_output=True, text=True).stdout
-
-
-def does_not_start(server, words):
-    try:
-        server.start()
-    except AssertionError as error:
-        equal(words in str(error).splitlines()[-1], True, str(error))
-    else:
-        raise AssertionError(f"it starts, and should say: {words}")
 
 
 def tell_much(s3, bucket, round_):
@@ -77,12 +68,10 @@ def the_secret_moves_off_the_drives():
         secret = (state / "cluster-secret").read_text()
         found_nowhere(server, bytes.fromhex(secret), secret.encode(), below=server.drives)
         equal(counted(*server.drives).count("its cluster secret is not at hand"), 4, "with the whole rack")
-        before = {path: path.stat().st_mtime_ns for drive in server.drives for path in drive.rglob("*")}
         del server.variables["SARSEN_STATE_DIR"]
         does_not_start(server, "the cluster secret of this deployment is not in the shares on the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = "5a" * 32
         does_not_start(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not open the drives")
-        equal({path: path.stat().st_mtime_ns for drive in server.drives for path in drive.rglob("*")}, before, "what was written")
         server.variables["SARSEN_CLUSTER_SECRET"] = secret
         server.start()
         same(s3, bucket, stored, "by the variable")
@@ -136,8 +125,8 @@ def drives_of_format_1_serve_on_and_are_sealed_when_replaced():
     stored = {"telltale/inline": body(1, KIB), "telltale/file": bytes(MIB), "telltale/late": body(2, KIB)}
     empty(server.drives[0])
     server.variables = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    does_not_start(server, "does not open the drives")
-    equal(list(server.drives[0].iterdir()), [], "a drive that would be sealed with another secret")
+    # The old drives tell a wrong secret by their ledger alone, and are opened for that. The new one must not be sealed with it.
+    does_not_start(server, "does not open the drives", untouched=server.drives[:1])
     server.variables = PUBLIC
     with server:
         s3 = server.client()

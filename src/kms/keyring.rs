@@ -5,11 +5,13 @@ mod fixed;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use seal::{OuterKey, WrappedKey};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use types::{BucketId, DeploymentId};
 
@@ -38,7 +40,12 @@ pub struct Keyring {
     current: Cache<(BucketId, String, u64), WrappedKey>,
     opened: Cache<(BucketId, WrappedKey), OuterKey>,
     health: Mutex<Health>,
+    used: watch::Sender<Used>,
 }
+
+/// Master keys by `SOURCE/NAME`, static ones by [`StaticKeys::paths`], each with the last era in which it was used. The
+/// built-in ones are not among them: no node is without these.
+pub type Used = BTreeMap<String, u64>;
 
 /// How key sources have answered since the start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,6 +77,7 @@ impl Keyring {
             current: Cache::new(BUCKET_KEY_LIFE),
             opened: Cache::new(expiry),
             health: Mutex::default(),
+            used: watch::Sender::default(),
         }
     }
 
@@ -81,6 +89,11 @@ impl Keyring {
     /// How sources have answered.
     pub fn health(&self) -> Health {
         self.health.lock().clone()
+    }
+
+    /// The master keys under which it has made bucket keys.
+    pub fn used(&self) -> watch::Receiver<Used> {
+        self.used.subscribe()
     }
 
     /// The bucket key for new objects, under a master key or the default one; another one in each era. Its source has shown
@@ -156,6 +169,12 @@ impl Keyring {
         era: u64,
     ) -> Result<WrappedKey, Error> {
         let made = self.count(self.active.generate(master, &self.context(bucket)).await)?;
+        if let Some(path) = newest_path(&self.active.setup(), master) {
+            self.used.send_modify(|used| {
+                let last = used.entry(path).or_default();
+                *last = era.max(*last);
+            });
+        }
         Ok(WrappedKey {
             source: self.active.kind().to_owned(),
             master: master.to_owned(),
@@ -196,4 +215,20 @@ impl Keyring {
             Some(error) => tracing::error!(source, key, %error, "the default key does not work"),
         }
     }
+}
+
+/// What [`Used`] calls the newest version of a master key of a source with this [`setup`](KeyServer::setup).
+pub fn newest_path(setup: &str, master: &str) -> Option<String> {
+    let (source, versions) = setup.split_once('/')?;
+    let is_of_it = |version: &&str| {
+        version
+            .rsplit_once('#')
+            .is_some_and(|(name, _)| name == master)
+    };
+    let version = match source {
+        BUILT_IN => None,
+        StaticKeys::KIND => versions.split(',').find(is_of_it),
+        _ => Some(master),
+    };
+    Some(format!("{source}/{}", version?))
 }

@@ -7,7 +7,9 @@ mod keyring;
 mod server;
 
 pub use error::Error;
-pub use keyring::{BUILT_IN, BUILT_IN_KEY, Health, Keyring, NAME_LEN_MAX, StaticKeys};
+pub use keyring::{
+    BUILT_IN, BUILT_IN_KEY, Health, Keyring, NAME_LEN_MAX, StaticKeys, Used, newest_path,
+};
 pub use server::{
     AwsConfig, AwsCredentials, AwsLogin, AzureLogin, ClientCertificate, Credential, GcpLogin,
     Generated, KeyServer, ServerConfig, Service, ServiceAccount, VaultConfig, VaultLogin,

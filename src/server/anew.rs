@@ -120,6 +120,7 @@ async fn find(config: &Config) -> Result<(Place, Looked), AnewError> {
     let place = Place::new(config, here, Layout::noted(config, here));
     let mut looked = look(&place.config, place.me)?;
     looked.leave_blanks();
+    looked.keys = None;
     Ok((place, looked))
 }
 

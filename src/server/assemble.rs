@@ -33,7 +33,7 @@ use crate::colleagues::Colleagues;
 use crate::config::{self, Config, Guests, Secret, whoami};
 use crate::ears::Ears;
 use crate::follow::Sources;
-use crate::form::{FormError, keep_shares};
+use crate::form::{FormError, keep_notes, last_notes};
 use crate::front::Front;
 use crate::homes;
 use crate::intent::IntentError;
@@ -172,7 +172,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
         () = stop.watch(drain, leave(begun.ties.as_ref(), &config), tell) => {}
     }
     node.sources.told.audit.rest().await;
-    chores.stop().await;
+    chores.stop(&begun).await;
     close(begun).await;
     Ok(())
 }
@@ -412,7 +412,6 @@ impl Chores {
             store: Arc::clone(store),
             turn: Mutex::default(),
         }));
-        ushers.spawn(keep_shares(Arc::clone(formed), Arc::clone(ledger)));
         if let Some(follower) = follower {
             let (ledger, store) = (Arc::clone(ledger), Arc::clone(store));
             ushers.spawn(follower.run(ledger, store, watch::Sender::new(0)));
@@ -437,6 +436,8 @@ impl Chores {
         }
         ushers.spawn(inventory::keep(counts, counted, paces.clone(), tell));
         let keyring = keep_keys(config, (&ledger, &store), paces, &mut ushers);
+        let used = keyring.used();
+        ushers.spawn(keep_notes(Arc::clone(&formed), Arc::clone(&ledger), used));
         ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
         let stats = Arc::clone(upkeep.stats());
         ushers.spawn(upkeep::renew_leases(
@@ -459,8 +460,10 @@ impl Chores {
         }
     }
 
-    async fn stop(mut self) {
+    async fn stop(mut self, begun: &Begun) {
         self.ushers.shutdown().await;
+        let used = self.keyring.used().borrow().clone();
+        last_notes(&begun.formed, &begun.ledger, used).await;
         self.upkeep.stop().await;
     }
 }

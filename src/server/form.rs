@@ -1,6 +1,8 @@
 //! From directories to drives: what is at each path, what may be formatted, what is offline.
 
 mod look;
+mod needs;
+mod notes;
 mod pools;
 mod rolled_back;
 mod secret;
@@ -15,25 +17,29 @@ use std::time::Duration;
 
 use drive::{Drive, Formatted, Found, Identity, Limits, LocalDrive, Options, Standing, Status};
 use ledger::ClusterSecret;
+use parking_lot::Mutex;
 use types::{DeploymentId, DriveId, NodeId};
 
-use crate::config::{Config, Endpoint};
+use crate::config::{Config, Endpoint, ObjectKeys};
 use crate::form::look::{
     NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, is_blank,
     judge, look_at, majority, refuse_unusable, side_by_side,
 };
+use crate::form::needs::Needs;
 use crate::form::pools::kept_pools;
 use crate::form::sets::{keep_numbers, named};
 use crate::offline::OfflineDrive;
 use crate::seat::{NOBODY, Seat, identity_at};
 
 pub(crate) use look::{EMPTY, MOUNT_MISSING};
+pub use needs::MissingKey;
+pub(crate) use notes::{keep_notes, last_notes};
 pub(crate) use pools::{has_fewer_pools, remember_pools};
 pub(crate) use rolled_back::reopen_rolled_back;
 pub(crate) use secret::Keeping;
 pub use secret::SecretError;
 pub(crate) use sets::{Set, seat_among};
-pub(crate) use shares::{keep_shares, share_out};
+pub(crate) use shares::share_out;
 
 /// How long a drive may take to read the tail of its log.
 const OPEN_WAIT: Duration = Duration::from_secs(20);
@@ -99,6 +105,9 @@ pub enum FormError {
     /// The cluster secret cannot be had.
     #[error(transparent)]
     Secret(#[from] SecretError),
+    /// A master key cannot be had.
+    #[error(transparent)]
+    Key(#[from] MissingKey),
     /// A directory cannot be formatted.
     #[error(transparent)]
     Format(#[from] drive::FormatError),
@@ -118,6 +127,8 @@ pub(crate) struct Formed {
     pub(crate) secret: ClusterSecret,
     /// Where this node keeps that.
     pub(crate) keeping: Keeping,
+    /// The master keys that objects need.
+    pub(crate) needs: Mutex<Needs>,
     /// This node.
     pub(crate) me: NodeId,
     /// The sets of all pools, pool by pool, with the seats of all nodes.
@@ -205,6 +216,8 @@ pub(crate) struct Looked {
     dev: bool,
     /// Where this node keeps the cluster secret.
     pub(crate) keeping: Keeping,
+    /// The master keys that it was given, unless it is not to serve.
+    pub(crate) keys: Option<ObjectKeys>,
     seats: Vec<NamedSeat>,
     limits: Limits,
 }
@@ -226,6 +239,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         others: config.nodes.len() > 1,
         dev: config.dev,
         keeping: Keeping::of(config),
+        keys: Some(config.keys.clone()),
         seats,
         limits: Limits::default(),
     })
@@ -239,11 +253,16 @@ impl Looked {
 
     /// The secret of that deployment, as this node keeps it. Blocks like [`look`].
     pub(crate) fn secret(&self) -> Result<ClusterSecret, SecretError> {
+        self.keeping.find(&self.ours())
+    }
+
+    /// The drives of that deployment.
+    fn ours(&self) -> Vec<(&Path, &Formatted)> {
         let ours = self.deployment();
         let drives = self.seats.iter();
         let drives = drives.filter_map(|seat| Some((&*seat.path, formatted(&seat.found)?)));
         let drives = drives.filter(|(_, drive)| Some(drive.identity.deployment) == ours);
-        self.keeping.find(&drives.collect::<Vec<_>>())
+        drives.collect()
     }
 
     /// The directories that are not formatted yet, and may be.
@@ -288,8 +307,12 @@ impl Looked {
             None if known.is_some() => self.secret()?,
             None => (self.keeping.elsewhere()?).unwrap_or(ClusterSecret::from_bytes(random()?)),
         };
+        let mut needs = Needs::noted(&self.ours(), &secret);
+        if let Some(keys) = &self.keys {
+            needs = needs.met_by(keys)?;
+        }
         self.keeping.keep(&secret)?;
-        let mut formed = self.vacant(deployment, secret, &remote);
+        let mut formed = self.vacant(deployment, secret, needs, &remote);
         self.format(&formed, &pools)?;
         let mounted = |seat: &NamedSeat| formatted(&seat.found).is_some_and(|drive| drive.mounted);
         formed.terms.mounts = self.seats.iter().any(mounted);
@@ -309,6 +332,7 @@ impl Looked {
         &self,
         deployment: DeploymentId,
         secret: ClusterSecret,
+        needs: Needs,
         remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
     ) -> Formed {
         let fresh = self.deployment().is_none();
@@ -328,6 +352,7 @@ impl Looked {
             deployment,
             secret,
             keeping: self.keeping.clone(),
+            needs: Mutex::new(needs),
             me: self.me,
             sets: sets.collect(),
             fresh,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kms::{BUILT_IN, BUILT_IN_KEY, Error, Generated, KeyServer, Keyring, StaticKeys};
+use kms::{BUILT_IN, BUILT_IN_KEY, Error, Generated, KeyServer, Keyring};
 use ledger::{Command, KeysChange, Ledger, ProposeError, Refusal};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use seal::OuterKey;
@@ -15,10 +15,8 @@ use crate::key_servers::key_servers;
 /// All sources that are configured open what they made; one of them makes the keys of new objects.
 pub(crate) fn keyring(config: &Config, deployment: DeploymentId, ledger: &Arc<Ledger>) -> Keyring {
     let keys = &config.keys;
-    let named = keys.named.iter();
-    let named = named.map(|(name, key)| (name.clone(), OuterKey::new(*key.expose())));
     let mut others = key_servers(config);
-    others.push(Box::new(StaticKeys(named.collect())));
+    others.push(Box::new(keys.fixed()));
     let mut active: Box<dyn KeyServer> = Box::new(BuiltIn(Arc::clone(ledger)));
     if let Some(chosen) = others
         .iter_mut()

@@ -69,7 +69,7 @@ pub use config::{
     ObjectKeys, Output, Pool, PoolOrder, ProcessEnvironment, Scheme, Secret, SecretBytes, Tls,
     Told, Trust, Webhook, Webhooks, read, whoami,
 };
-pub use form::{FormError, SecretError};
+pub use form::{FormError, MissingKey, SecretError};
 pub use intent::IntentError;
 pub use listen::BindError;
 pub use operator::AskError;

@@ -24,10 +24,12 @@ pub enum Note {
     Layout,
     /// This drive's share of the cluster secret, without which no drive is opened.
     Share,
+    /// The master keys that objects need.
+    Keys,
 }
 
 impl Note {
-    const ALL: [Self; 3] = [Self::Pledge, Self::Layout, Self::Share];
+    const ALL: [Self; 4] = [Self::Pledge, Self::Layout, Self::Share, Self::Keys];
 
     /// Its file, and the same while it is being written.
     fn names(self) -> (&'static str, &'static str) {
@@ -35,13 +37,21 @@ impl Note {
             Self::Pledge => ("sarsen.pledge", "sarsen.pledge.new"),
             Self::Layout => ("sarsen.layout", "sarsen.layout.new"),
             Self::Share => ("sarsen.share", "sarsen.share.new"),
+            Self::Keys => ("sarsen.keys", "sarsen.keys.new"),
         }
     }
 
-    /// Keeps it in the directory at `path`, which may be missing. Durable on return.
+    /// Keeps it in the directory at `path`. Durable on return. For a pledge or a layout that may be missing; the others
+    /// need a drive there, and not what lay below its mount.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        super::format::create_directories(path)?;
+        let needs_drive = matches!(self, Self::Share | Self::Keys);
+        if !needs_drive {
+            super::format::create_directories(path)?;
+        }
         let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
+        if needs_drive {
+            entries::open_file(&root, super::identity::FILE_NAME)?;
+        }
         Ok(self.set(&root, Some(bytes))?)
     }
 
@@ -89,7 +99,8 @@ mod tests {
     fn notes_are_kept_and_the_directory_stays_empty() {
         let scratch = Scratch::new();
         let path = scratch.path().join("a/b");
-        for note in Note::ALL {
+        for note in [Note::Pledge, Note::Layout] {
+            assert!(Note::Share.write(&path, b"where no drive is").is_err());
             assert_eq!(note.read(&path).unwrap(), None);
             for words in [&b"one"[..], b"another"] {
                 note.write(&path, words).unwrap();

@@ -17,6 +17,19 @@ impl StaticKeys {
     /// What envelopes call this source.
     pub const KIND: &str = "static";
 
+    /// All versions, as `static/NAME#FINGERPRINT`.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.versions()
+            .map(|version| format!("{}/{version}", Self::KIND))
+    }
+
+    fn versions(&self) -> impl Iterator<Item = String> {
+        let version = |(name, key): &(String, OuterKey)| {
+            format!("{name}#{:016x}", u64::from_be_bytes(key.fingerprint()))
+        };
+        self.0.iter().map(version)
+    }
+
     /// The newest version that fits.
     fn find(&self, name: &str, fits: impl Fn(&OuterKey) -> bool) -> Result<&OuterKey, Error> {
         let mut versions = self.0.iter().filter(|(known, _)| known == name).peekable();
@@ -43,14 +56,8 @@ impl KeyServer for StaticKeys {
     }
 
     fn setup(&self) -> String {
-        let version = |(name, key): &(String, OuterKey)| {
-            format!("{name}#{:016x}", u64::from_be_bytes(key.fingerprint()))
-        };
-        format!(
-            "{}/{}",
-            Self::KIND,
-            self.0.iter().map(version).collect::<Vec<_>>().join(",")
-        )
+        let versions: Vec<_> = self.versions().collect();
+        format!("{}/{}", Self::KIND, versions.join(","))
     }
 
     async fn generate(&self, name: &str, context: &[u8]) -> Result<Generated, Error> {

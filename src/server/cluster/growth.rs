@@ -293,6 +293,7 @@ mod tests {
         Formed {
             deployment,
             keeping: crate::form::Keeping::Shares,
+            needs: <_>::default(),
             me: NodeId::new(1),
             sets: [(0, [1, 2]), (1, [2, 2])].map(set).into(),
             fresh: false,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kms::{BUILT_IN, NAME_LEN_MAX, ServerConfig, StaticKeys};
+use seal::OuterKey;
 use types::duration;
 
 use crate::config::Error;
@@ -24,6 +25,17 @@ pub struct ObjectKeys {
     pub cache_expiry: Duration,
     /// Whether objects are encrypted that nobody asks it for.
     pub for_all: bool,
+    /// Master keys that objects may need, and a node is to start without.
+    pub given_up: Vec<String>,
+}
+
+impl ObjectKeys {
+    /// The static ones as a source.
+    pub(crate) fn fixed(&self) -> StaticKeys {
+        let key =
+            |(name, key): &(String, SecretBytes)| (name.clone(), OuterKey::new(*key.expose()));
+        StaticKeys(self.named.iter().map(key).collect())
+    }
 }
 
 pub(super) fn read(
@@ -44,7 +56,10 @@ pub(super) fn read(
         None => Vec::new(),
     };
     let kinds = servers.iter().map(ServerConfig::kind).collect();
+    let given_up = settings.value("KMS_GIVEN_UP");
+    let given_up = given_up.iter().flat_map(|all| all.value.split(','));
     Ok(ObjectKeys {
+        given_up: given_up.map(|path| path.trim().to_owned()).collect(),
         source: source(settings, kinds, &named)?,
         named,
         servers,

@@ -75,6 +75,7 @@ const NAMES: &[(&str, Standing)] = &[
     ("IDENTITY_TLS_SKIP_VERIFY", Read),
     ("KMS_AUTO_ENCRYPTION", Read),
     ("KMS_CACHE_EXPIRY", Read),
+    ("KMS_GIVEN_UP", Read),
     ("KMS_SECRET_KEY", Read),
     ("KMS_SECRET_KEY_FILE", Read),
     ("KMS_SOURCE", Read),

@@ -11,8 +11,8 @@ use drive::Formatted;
 use ledger::ClusterSecret;
 
 use crate::config::Config;
-use crate::form::look::side_by_side;
-use crate::form::{OPEN_WAIT, shares, unsealed};
+use crate::form::notes::on_each;
+use crate::form::{shares, unsealed};
 
 const FILE: &str = "cluster-secret";
 
@@ -88,10 +88,11 @@ impl Keeping {
         let Some(secret) = self.elsewhere()? else {
             // Also for a state directory that is named for the first time.
             let mut found = on_each(drives, shares::noted_on).concat();
-            if ClusterSecret::combine(&found).is_none() {
+            let combined = ClusterSecret::combine(&found).or_else(|| {
                 found.extend(on_each(drives, unsealed::shares).concat());
-            }
-            return ClusterSecret::combine(&found).ok_or_else(|| match found.is_empty() {
+                ClusterSecret::combine(&found)
+            });
+            return combined.ok_or_else(|| match found.is_empty() {
                 true => SecretError::Missing(self.to_string()),
                 false => SecretError::TooFewShares,
             });
@@ -114,19 +115,6 @@ impl Keeping {
             _ => Ok(()),
         }
     }
-}
-
-/// What the drives say that do not hang.
-fn on_each<T: Send + 'static>(
-    drives: &[(&Path, &Formatted)],
-    ask: impl Fn(&Path, &Formatted) -> T + Clone + Send + 'static,
-) -> Vec<T> {
-    let work = |(path, drive): &(&Path, &Formatted)| {
-        let (path, drive, ask) = (path.to_path_buf(), Formatted::clone(drive), ask.clone());
-        move || ask(&path, &drive)
-    };
-    let said = side_by_side(drives.iter().map(work).collect(), OPEN_WAIT);
-    said.into_iter().flatten().collect()
 }
 
 fn failed(path: &Path, source: io::Error) -> SecretError {

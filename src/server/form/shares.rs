@@ -11,8 +11,7 @@ use ledger::{Ledger, Share, State};
 use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
-use crate::form::look::side_by_side;
-use crate::form::{Formed, Keeping, OPEN_WAIT};
+use crate::form::{Formed, Keeping, notes};
 use crate::seat::Seat;
 
 fn checksum(deployment: DeploymentId, shares: &[u8]) -> [u8; 32] {
@@ -41,14 +40,8 @@ pub(super) fn noted_on(path: &Path, drive: &Formatted) -> Vec<Share> {
 }
 
 fn write(deployment: DeploymentId, path: &Path, shares: &[Share]) -> bool {
-    let written = match shares.is_empty() {
-        true => Note::Share.remove(path),
-        false => Note::Share.write(path, &note(deployment, shares)),
-    };
-    if let Err(error) = &written {
-        tracing::warn!(path = %path.display(), %error, "a drive does not take its share of the cluster secret");
-    }
-    written.is_ok()
+    let note = (!shares.is_empty()).then(|| note(deployment, shares));
+    notes::write(Note::Share, path, &note.unwrap_or_default())
 }
 
 /// How many shares give the secret back: half of the drives, which read every object whatever the parity is.
@@ -58,7 +51,7 @@ fn threshold(drives: usize) -> u8 {
 
 /// The seats of this node that a start relies on: not those of pools that have not begun or were emptied, which it may
 /// leave out, unless there are no others.
-fn keepers(formed: &Formed, state: &State) -> Vec<Arc<Seat>> {
+pub(super) fn keepers(formed: &Formed, state: &State) -> Vec<Arc<Seat>> {
     let known: BTreeSet<u16> = state.seats.keys().map(|(pool, ..)| *pool).collect();
     let is_used = |pool| known.contains(&pool) && !state.pools.is_out(pool);
     let own = formed.own().cloned();
@@ -71,25 +64,6 @@ pub(crate) async fn share_out(formed: &Arc<Formed>, ledger: &Ledger) {
     let (keepers, formed) = (keepers(formed, &ledger.view()), Arc::clone(formed));
     // Whoever panics there leaves them as they are.
     let _ = spawn_blocking(move || formed.share_among(&keepers)).await;
-}
-
-/// Does so again whenever a pool comes or goes, or a drive takes a seat. Ends with the ledger.
-pub(crate) async fn keep_shares(formed: Arc<Formed>, ledger: Arc<Ledger>) {
-    if !matches!(formed.keeping, Keeping::Shares) {
-        return;
-    }
-    let (mut changes, mut last) = (ledger.changes(), Vec::new());
-    loop {
-        let keepers = keepers(&formed, &ledger.view());
-        let now: Vec<_> = keepers.iter().map(|seat| seat.identity()).collect();
-        if now != last {
-            share_out(&formed, &ledger).await;
-            last = now;
-        }
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
 }
 
 impl Formed {
@@ -106,47 +80,41 @@ impl Formed {
     }
 
     /// Other shares go once all of these seats have theirs: until then they may be the only ones of which there are enough.
-    fn share_among(&self, keepers: &[Arc<Seat>]) {
-        let has = self.on_open_drives(keepers, |deployment, path, _| {
-            !noted(deployment, path).is_empty()
-        });
+    /// Whether open drives took what they were given.
+    pub(super) fn share_among(&self, keepers: &[Arc<Seat>]) -> bool {
+        let deployment = self.deployment;
+        let has = self.on_open_drives(|_| move |path: &Path| !noted(deployment, path).is_empty());
         match (&self.keeping, has.contains(&Some(true))) {
             (Keeping::Shares, true) => {}
             (Keeping::Shares, false) => {
                 tracing::warn!("this node's drives keep the cluster secret in shares from now on");
             }
             (place, true) => {
-                return tracing::warn!(%place, "drives still have shares of the cluster secret: once there is a safe copy of it, remove sarsen.share from each");
+                tracing::warn!(%place, "drives still have shares of the cluster secret: once there is a safe copy of it, remove sarsen.share from each");
+                return true;
             }
-            (_, false) => return,
+            (_, false) => return true,
         }
-        let given = self.on_open_drives(keepers, |deployment, path, due| {
-            let held = noted(deployment, path);
-            let lacking = due.filter(|due| !held.contains(due));
-            lacking.is_none_or(|due| write(deployment, path, &[held, vec![due]].concat()))
+        let given = self.on_open_drives(|seat| {
+            let due = self.share_of(seat, keepers);
+            move |path: &Path| {
+                let held = noted(deployment, path);
+                let lacking = due.filter(|due| !held.contains(due));
+                lacking.is_none_or(|due| write(deployment, path, &[held, vec![due]].concat()))
+            }
         });
-        let mut seats = self.own().zip(given);
-        if seats.all(|(seat, given)| given == Some(true) || self.share_of(seat, keepers).is_none())
+        let mut seats = self.own().zip(&given);
+        if seats.any(|(seat, given)| *given != Some(true) && self.share_of(seat, keepers).is_some())
         {
-            self.on_open_drives(keepers, |deployment, path, due| {
-                noted(deployment, path) == due.as_slice() || write(deployment, path, due.as_slice())
-            });
+            return !given.contains(&Some(false));
         }
-    }
-
-    /// Works with the path and the share of each seat of this node. `None` where no drive is open, or it hangs.
-    fn on_open_drives(
-        &self,
-        keepers: &[Arc<Seat>],
-        work: fn(DeploymentId, &Path, Option<Share>) -> bool,
-    ) -> Vec<Option<bool>> {
-        let work = |seat: &Arc<Seat>| {
-            let path = seat.local().map(|_| seat.path().to_owned());
-            let (deployment, due) = (self.deployment, self.share_of(seat, keepers));
-            move || path.map(|path| work(deployment, &path, due))
-        };
-        let done = side_by_side(self.own().map(work).collect(), OPEN_WAIT);
-        done.into_iter().map(Option::flatten).collect()
+        let cleared = self.on_open_drives(|seat| {
+            let due = self.share_of(seat, keepers);
+            move |path: &Path| {
+                noted(deployment, path) == due.as_slice() || write(deployment, path, due.as_slice())
+            }
+        });
+        !cleared.contains(&Some(false))
     }
 
     /// Says so if each drive of a new node has the whole secret.

@@ -131,3 +131,34 @@ fn a_node_that_lost_most_of_its_drives_begins_anew_with_what_is_there() {
     let formed = start(home.path(), 1, None).unwrap();
     assert_eq!(formed.local().len(), 4);
 }
+
+/// As when a pool comes or goes, and the threshold changes.
+#[test]
+fn shares_that_are_replaced_give_the_secret_whichever_drive_fails() {
+    for (failing, step) in (1..=4).flat_map(|drive| [(drive, 0), (drive, 1)]) {
+        let home = tempfile::tempdir().unwrap();
+        let formed = start(home.path(), 1, Some(DEPLOYMENT)).unwrap();
+        let all: Vec<_> = formed.own().cloned().collect();
+        let path = |drive: usize| home.path().join(format!("1/{drive}"));
+        let gives_secret = |drives: &[usize]| {
+            let found: Vec<_> = drives
+                .iter()
+                .map(|at| (path(*at), drive::inspect(&path(*at))))
+                .collect();
+            let found = found
+                .iter()
+                .map(|(path, found)| (&**path, formatted(found).unwrap()));
+            formed.keeping.find(&found.collect::<Vec<_>>()).is_ok()
+        };
+        let (from, to) = [(&all[..], &all[..2]), (&all[..2], &all[..])][step];
+        assert!(formed.share_among(from));
+        let obstacle = path(failing).join("sarsen.share.new");
+        fs::create_dir(&obstacle).unwrap();
+        assert!(!formed.share_among(to), "{failing} {step}");
+        assert!(gives_secret(&[1, 2]), "{failing} {step}");
+        fs::remove_dir(obstacle).unwrap();
+        assert!(formed.share_among(to));
+        let alone = (gives_secret(&[1]), gives_secret(&[3, 4]));
+        assert_eq!(alone, (step == 0, step == 1), "{failing} {step}");
+    }
+}

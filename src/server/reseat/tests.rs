@@ -231,6 +231,7 @@ async fn remembered_elsewhere(scene: &mut Scene, place: u8) -> u64 {
         deployment: formed.deployment,
         secret: formed.secret.clone(),
         keeping: formed.keeping.clone(),
+        needs: <_>::default(),
         me: formed.me,
         sets,
         fresh: formed.fresh,
