@@ -123,10 +123,22 @@ def an_overtaken_upload_is_begun_again():
         equal([one["UploadId"] for one in node.s3.list_multipart_uploads(Bucket=node.name)["Uploads"]], [again], "open uploads")
 
 
+@contextlib.contextmanager
+def dumps_in_files():
+    """Has the kernel write core dumps into the working directory for a moment, if it does not anyway."""
+    setting = pathlib.Path("/proc/sys/kernel/core_pattern")
+    pattern = setting.read_text()
+    with contextlib.ExitStack() as afterwards:
+        if not pattern.startswith("core"):
+            setting.write_text("core")
+            afterwards.callback(setting.write_text, pattern)
+        yield
+
+
 @check
 def a_core_dump_holds_no_canary():
     secrets = [CANARY, body(1, 32), static(1)["SARSEN_KMS_SECRET_KEY"].encode(), PASSWORD.encode()]
-    with Server(drives=1, variables=static(1)) as server:
+    with dumps_in_files(), Server(drives=1, variables=static(1)) as server:
         s3, at = server.client(), {"Bucket": server.bucket(), "Key": "k"}
 
         def abort(*within):
@@ -140,10 +152,6 @@ def a_core_dump_holds_no_canary():
             os.kill(pid, signal.SIGABRT)
             return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_DUMPED
 
-        pattern = pathlib.Path("/proc/sys/kernel/core_pattern").read_text()
-        if not pattern.startswith("core") or not shutil.which("strace"):
-            print("       not run: it needs strace, and core dumps in the working directory", flush=True)
-            return
         equal(abort(), False, "a dump, though the server forbids it")
         # As if dumps went to a program, which the limit does not bind: the server cannot set it.
         equal(abort("strace", "-D", "-o", "/dev/null", "-e", "inject=prlimit64,setrlimit:error=EPERM"), True, "a dump that is forced")
