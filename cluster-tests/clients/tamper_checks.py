@@ -1,7 +1,8 @@
-"""Encrypted shard files in the hands of somebody who changes them."""
+"""Encrypted shard files and rows in the hands of somebody who changes them."""
 
 import http.client
 import itertools
+import os
 
 from harness import KIB, MIB, Server, body, check, equal, soon
 from repair_checks import PUBLIC, healed
@@ -25,6 +26,19 @@ def flipped(content, bit):
     return content[:bit // 8] + bytes([content[bit // 8] ^ 1 << bit % 8]) + content[bit // 8 + 1:]
 
 
+def is_served(server, path, query, data):
+    """What comes before an error must be right, too."""
+    try:
+        status, _, got = server.signed("GET", path, query=query)
+    except http.client.IncompleteRead as short:
+        equal(data.startswith(short.partial), True, "what came of it")
+        return False
+    except ConnectionError:
+        return False
+    equal(status >= 500 or got == data, True, f"the body of a {status}")
+    return status == 200
+
+
 class Stored:
     """A version in parts on a single drive, where nothing is served around; and the file of each part."""
 
@@ -40,16 +54,7 @@ class Stored:
         self.query = "versionId=" + s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts}).get("VersionId", "null")
 
     def is_served(self):
-        """What comes before an error must be right, too."""
-        try:
-            status, _, got = self.server.signed("GET", self.path, query=self.query)
-        except http.client.IncompleteRead as short:
-            equal(self.data.startswith(short.partial), True, "what came of it")
-            return False
-        except ConnectionError:
-            return False
-        equal(status >= 500 or got == self.data, True, f"the body of a {status}")
-        return status == 200
+        return is_served(self.server, self.path, self.query, self.data)
 
     def refuses(self, what, changes):
         kept = self.files[0].read_bytes()
@@ -75,6 +80,45 @@ def ciphertext_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
         large.refuses("another part", lambda kept: [kept[:DATA] + large.files[1].read_bytes()[DATA:]])
         one, two, three = (DATA + number * PACKAGE for number in (1, 2, 3))
         large.refuses("packages out of order", lambda kept: [kept[:one] + kept[two:three] + kept[one:two] + kept[three:], kept[:two]])
+
+
+def last_row(log):
+    """Where the last row of a segment is that has a frame with it, from its lengths to the end of that (src/drive/FORMAT.md)."""
+    def number(at, size=4):
+        return int.from_bytes(os.pread(log, size, at), "little")
+
+    batch = 4096
+    while os.pread(log, 8, batch) == b"sarsenb1":
+        at = batch + 256
+        while at < batch + 256 + number(batch + 52):
+            if number(at) == 1 and number(at + 36):
+                found = at + 24, 144 + number(at + 24, 2) + 16 * number(at + 28) + number(at + 32) + 32 + number(at + 36)
+            at += number(at + 4)
+        batch += number(batch + 48)
+    return found
+
+
+@check
+def a_row_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
+    """A row has the sealed name, the envelope, and all the ciphertext of a small object."""
+    with Server(drives=1) as server, min((server.drives[0] / "index/log").glob("*.log")).open("r+b") as file:
+        s3, bucket, other, log, rows = server.client(), server.bucket(), server.bucket(), file.fileno(), []
+        for name in (bucket, other):
+            s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+        for number, (name, key) in enumerate([(bucket, "k"), (bucket, "k"), (bucket, "l"), (other, "k")]):
+            version = s3.put_object(Bucket=name, Key=key, Body=body(number, 40))["VersionId"]
+            at, size = last_row(log)
+            rows.append(((f"/{name}/{key}", f"versionId={version}", body(number, 40)), at, os.pread(log, size, at)))
+        asked, at, kept = rows[1]
+        # A read does not look at the hash of a frame, but at the tag behind its 40 bytes (decision 0017).
+        unread = range(len(kept) - 32 - 40 - 16, len(kept) - 40 - 16)
+        flips = [flipped(kept, bit) for bit in range(8 * len(kept)) if bit // 8 not in unread]
+        cuts = [kept[:size].ljust(len(kept), b"\0") for size in range(len(kept.rstrip(b"\0")))]
+        for number, changed in enumerate([*(foreign for _, _, foreign in rows if foreign != kept), *cuts, *flips]):
+            os.pwrite(log, changed, at)
+            equal(is_served(server, *asked), False, f"change number {number}")
+            os.pwrite(log, kept, at)
+            equal(is_served(server, *asked), True, f"as it was before change number {number}")
 
 
 @check
