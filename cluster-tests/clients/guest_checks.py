@@ -296,6 +296,8 @@ def a_service_of_ones_own_says_whose_tokens_are():
         alice.create_bucket(Bucket="made-by-alice")
         for code, other in [("AccessDenied", {"Token": "a"}), ("InvalidParameterValue", {"RoleArn": "arn:minio:iam:::role/idmp-other"})]:
             equal(by(server, "CustomToken", **{**good, **other})[1]["Code"], code, f"{other}")
+        client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "--self")
+        alice.list_buckets()
         client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "alice")
         refused("InvalidTokenId", alice.list_buckets)
         plugin.shutdown()

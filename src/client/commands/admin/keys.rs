@@ -87,7 +87,7 @@ pub(crate) struct Sessions {
     _all: bool,
     /// Those of the user of the alias.
     #[arg(long = "self", conflicts_with = "user")]
-    _own: bool,
+    own: bool,
     /// Only those that were begun with this type.
     #[arg(long)]
     token_type: Option<String>,
@@ -97,6 +97,8 @@ impl Sessions {
     /// Ends them. Who knows whose they are: `builtin`, `ldap` or `openid`.
     pub(crate) async fn end(&self, session: &Session, realm: &str) -> Result<(), Error> {
         let server = session.server(&session.remote(&self.alias)?.alias)?;
+        // Among guests, nobody is everybody.
+        let realm = if self.own { "builtin" } else { realm };
         let mut end = Admin::new(&server, Method::POST, &format!("revoke-tokens/{realm}"));
         end = match &self.token_type {
             Some(kind) => end.query("tokenRevokeType", kind),
