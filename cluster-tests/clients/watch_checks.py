@@ -7,6 +7,7 @@ import shutil
 import tempfile
 import threading
 import time
+import urllib.request
 import zipfile
 
 from admin_checks import SECRET, admin, declined, new_policy, new_user, statement
@@ -97,6 +98,27 @@ class Follower:
     def __exit__(self, *_):
         self.process.kill()
         self.process.wait()
+
+
+@check
+def mirror_and_find_watch_for_what_changes(server):
+    mc, s3, bucket = client(server), server.client(), server.bucket()
+    folder, at = mc.home / "watched", f"mycluster1/{bucket}"
+    folder.mkdir()
+
+    def sizes():
+        return {one["Key"]: one["Size"] for one in s3.list_objects_v2(Bucket=bucket).get("Contents", [])}
+
+    with Follower(mc, "mirror", "--watch", "--remove", "watched/", at), Follower(mc, "find", "--watch", at, "--print", "{base} {url}") as found:
+        for count, (name, content) in enumerate([("a", b"1"), ("{size}", b"22"), ("a", b"333")], 1):
+            (mc.home / "new").write_bytes(content)
+            (mc.home / "new").rename(folder / name)
+            soon(f"{name} arrives", lambda: sizes().get(name) == len(content))
+            soon(f"{name} is found", lambda: len(found.lines) >= count)
+        (folder / "{size}").unlink()
+        soon("it goes", lambda: sizes() == {"a": 3})
+    names, links = zip(*(line.decode().split() for line in found.lines))
+    equal((names, urllib.request.urlopen(links[-1]).read()), (("a", "{size}", "a"), b"333"), "what was found")
 
 
 @check

@@ -35,6 +35,9 @@ use crate::list::Of;
 use crate::server::now;
 use crate::session::Session;
 
+/// From one look to the next of whatever watches.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+
 /// Work with buckets, objects and users of any server that speaks S3.
 ///
 /// A server has an alias, which `alias set` gives it; what is on it is named ALIAS/BUCKET/KEY.

@@ -1,14 +1,16 @@
 //! `find`, `du` and `tree`: what is in a folder, by name, by size, by structure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command as Process;
 
 use clap::Args;
 use regex_lite::Regex;
 use serde_json::json;
+use tokio::time::sleep;
+use types::Timestamp;
 
 use crate::commands::ls::Ls;
-use crate::commands::{Age, History, When};
+use crate::commands::{Age, History, WATCH_EVERY, When, share};
 use crate::compare::matches;
 use crate::error::Error;
 use crate::flow::Object;
@@ -54,22 +56,42 @@ pub(crate) struct Find {
     maxdepth: Option<usize>,
     #[command(flatten)]
     age: Age,
-    /// Print this for each: {} is its path, and {base}, {dir}, {size}, {time} and {version} are what they say.
+    /// Print this for each: {} is its path, and {base}, {dir}, {size}, {time}, {version} and {url} are what they say.
     #[arg(long, value_name = "TEXT")]
     print: Option<String>,
     /// Run this for each, with the same words.
     #[arg(long, value_name = "COMMAND")]
     exec: Option<String>,
+    /// Look again and again, for what is new.
+    #[arg(long)]
+    watch: bool,
     /// ALIAS/BUCKET/FOLDER, or a directory.
     #[arg(value_name = "PATH")]
     folder: String,
 }
 
+/// What a look has met: paths, each with its time and entity tag.
+type Met = BTreeSet<(String, Timestamp, String)>;
+
 impl Find {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let folder = session.place(&self.folder);
-        let now = now();
-        let mut failed = 0;
+        let (mut met, failed) = self.look(session, &Met::new()).await?;
+        if self.watch {
+            loop {
+                sleep(WATCH_EVERY).await;
+                (met, _) = self.look(session, &met).await?;
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            failed => Err(Error::Incomplete(failed)),
+        }
+    }
+
+    /// Tells what fits and was not met before. Says what it met, if it is to look again, and how many commands failed.
+    async fn look(&self, session: &Session, before: &Met) -> Result<(Met, usize), Error> {
+        let (folder, now) = (session.place(&self.folder), now());
+        let (mut met, mut failed) = (Met::new(), 0);
         for top in tops(session, &folder).await? {
             let of = if self.versions {
                 Of::Versions
@@ -82,31 +104,38 @@ impl Find {
                     continue;
                 }
                 let at = top.join(&found.name)?;
-                if !self.is_marked(session, &at, &found).await? {
-                    continue;
+                let mark = (at.to_string(), found.modified, found.etag.clone());
+                if !before.contains(&mark) && self.is_marked(session, &at, &found).await? {
+                    failed += usize::from(!self.tell(session, &at, &found).await?);
                 }
-                let at = at.to_string();
-                match &self.exec {
-                    Some(command) => failed += usize::from(!execute(command, &at, &found)?),
-                    None => {
-                        let line = match (&self.print, version(&found)) {
-                            (Some(text), _) => filled(text, &at, &found),
-                            (None, Some(version)) => format!("{at} ({version})"),
-                            (None, None) => at.clone(),
-                        };
-                        let record = json!({
-                            "type": "file", "key": at, "size": found.size, "lastModified": s3wire::iso8601(found.modified), "etag": found.etag,
-                            "versionId": version(&found),
-                        });
-                        session.say.tell(record, line)?;
-                    }
-                }
+                met.extend(self.watch.then_some(mark));
             }
         }
-        match failed {
-            0 => Ok(()),
-            failed => Err(Error::Incomplete(failed)),
-        }
+        Ok((met, failed))
+    }
+
+    /// Prints it, or runs the command. Whether that succeeded.
+    async fn tell(&self, session: &Session, at: &Place, found: &Found) -> Result<bool, Error> {
+        let text = self.exec.as_ref().or(self.print.as_ref());
+        let url = match at {
+            Place::Remote(at) if text.is_some_and(|text| text.contains("url")) => {
+                share::link(session, at, version(found), share::LIFETIME_MAX).await?
+            }
+            _ => String::new(),
+        };
+        let at = at.to_string();
+        let fill = |text: &str| filled(text, (&at, &url), found);
+        let line = match (&self.exec, &self.print, version(found)) {
+            (Some(command), ..) => return execute(command, fill),
+            (None, Some(text), _) => fill(text),
+            (None, None, Some(version)) => format!("{at} ({version})"),
+            (None, None, None) => at.clone(),
+        };
+        let record = json!({
+            "type": "file", "key": at, "size": found.size, "lastModified": s3wire::iso8601(found.modified), "etag": found.etag,
+            "versionId": version(found),
+        });
+        session.say.tell(record, line).map(|()| true)
     }
 
     /// Whether it has the tags and metadata that are asked for.
@@ -196,33 +225,58 @@ async fn tops(session: &Session, folder: &Place) -> Result<Vec<Place>, Error> {
     }
 }
 
-/// Puts what was found into a text.
-fn filled(text: &str, at: &str, found: &Found) -> String {
+/// Puts what was found into a text, once: a name may have braces, too. `{"base"}` and the like are put in quotes.
+fn filled(text: &str, (at, url): (&str, &str), found: &Found) -> String {
     let base = last_name(at);
-    let dir = at.strip_suffix(base).unwrap_or(at).trim_end_matches('/');
-    let text = text.replace("{base}", base).replace("{dir}", dir);
-    let text = text
-        .replace("{size}", &size(found.size))
-        .replace("{version}", version(found).unwrap_or_default())
-        .replace("{time}", &time(found.modified));
-    text.replace("{}", at)
+    let value = |word: &str| {
+        Some(match word {
+            "" => at.to_owned(),
+            "base" => base.to_owned(),
+            "dir" => at
+                .strip_suffix(base)
+                .unwrap_or(at)
+                .trim_end_matches('/')
+                .to_owned(),
+            "size" => size(found.size),
+            "time" => time(found.modified),
+            "url" => url.to_owned(),
+            "version" => version(found).unwrap_or_default().to_owned(),
+            _ => return None,
+        })
+    };
+    let fill = |piece: &str| {
+        let (word, rest) = piece.split_once('}')?;
+        let value = match word
+            .strip_prefix('"')
+            .and_then(|word| word.strip_suffix('"'))
+        {
+            Some(word) => json!(value(word)?).to_string(),
+            None => value(word)?,
+        };
+        Some(value + rest)
+    };
+    let mut pieces = text.split('{');
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |all, piece| {
+        all + &fill(piece).unwrap_or_else(|| format!("{{{piece}"))
+    })
 }
 
 /// Runs a command. Its words are told apart before names are put in: no name can become two, or a command.
-fn execute(command: &str, at: &str, found: &Found) -> Result<bool, Error> {
+fn execute(command: &str, fill: impl Fn(&str) -> String) -> Result<bool, Error> {
     let wrong = || Error::Usage(format!("`{command}` is no command: a quote is missing"));
     let words = shlex::split(command).ok_or_else(wrong)?;
-    let mut words = words.iter().map(|word| filled(word, at, found));
+    let mut words = words.iter().map(|word| fill(word));
     let program = words.next().ok_or_else(wrong)?;
     let ended = Process::new(&program).args(words).status();
     Ok(ended.map_err(Error::file(program.as_ref()))?.success())
 }
 
-/// Reads `5MiB`, `5M` or `5`. Units without an `i` are those of ten.
+/// Reads `5MiB`, `1.5G` or `5`. Units without an `i` are those of ten.
 pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let wrong = || "it must be like 500, 64k or 5MiB".to_owned();
     let digits = text
-        .find(|c: char| !c.is_ascii_digit())
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(text.len());
     let (count, unit) = text.split_at(digits);
     let unit = unit.to_ascii_lowercase();
@@ -236,10 +290,13 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
         .position(|name| *name == power)
         .ok_or_else(wrong)?;
     let power = base.checked_pow(u32::try_from(power).map_err(|_| wrong())?);
-    let count: u64 = count.parse().map_err(|_| wrong())?;
-    power
-        .and_then(|power| count.checked_mul(power))
-        .ok_or_else(wrong)
+    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
+    let exact = || {
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        u64::try_from(digits.checked_mul(power?.into())? / scale).ok()
+    };
+    exact().ok_or_else(wrong)
 }
 
 /// Says how much there is.
@@ -381,7 +438,7 @@ mod tests {
 
     #[test]
     fn sizes_have_units_of_ten_or_two() {
-        for bad in ["", "k", "5x", "5ii", "-1", "99999999p"] {
+        for bad in ["", "k", "5x", "5ii", "-1", "99999999p", ".", "1.2.3k"] {
             assert!(bytes(bad).is_err(), "{bad}");
         }
         for (text, size) in [
@@ -390,6 +447,7 @@ mod tests {
             ("2k", 2000),
             ("2KiB", 2048),
             ("1mi", 1 << 20),
+            ("1.5GiB", 3 << 29),
             ("3GB", 3_000_000_000),
         ] {
             assert_eq!(bytes(text), Ok(size), "{text}");
@@ -399,12 +457,23 @@ mod tests {
     #[test]
     fn a_name_stays_one_word() {
         let found = Found::default();
-        assert_eq!(
-            filled("{base} in {dir}: {}", "a/b/c; rm", &found),
-            "c; rm in a/b: a/b/c; rm"
-        );
-        assert!(!execute("test -e '{}'", "/no; true", &found).unwrap());
-        assert!(execute("test '{}' = 'a b'", "a b", &found).unwrap());
-        assert!(execute("'", "a", &found).is_err());
+        let at = |at: &'static str| {
+            let found = &found;
+            move |text: &str| filled(text, (at, "link"), found)
+        };
+        for (text, path, expected) in [
+            (
+                "{base} in {dir}: {}",
+                "a/b/c; rm",
+                "c; rm in a/b: a/b/c; rm",
+            ),
+            ("{base} {url} {x} {", "a/{}{size}", "{}{size} link {x} {"),
+            (r#"{""} {"base"}"#, "a/b c", r#""a/b c" "b c""#),
+        ] {
+            assert_eq!(at(path)(text), expected);
+        }
+        assert!(!execute("test -e '{}'", at("/no; true")).unwrap());
+        assert!(execute("test '{}' = 'a b'", at("a b")).unwrap());
+        assert!(execute("'", at("a")).is_err());
     }
 }

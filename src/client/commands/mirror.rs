@@ -1,7 +1,6 @@
 //! `mirror` and `diff`: one folder as another one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
 use http::Method;
@@ -10,8 +9,8 @@ use tokio::time::sleep;
 
 use crate::ask::Ask;
 use crate::buckets;
-use crate::commands::Age;
 use crate::commands::cp::How;
+use crate::commands::{Age, WATCH_EVERY};
 use crate::compare::{Both, differs, matches};
 use crate::copy::{Copies, Manner, record};
 use crate::error::Error;
@@ -21,9 +20,6 @@ use crate::preserved::Preserved;
 use crate::removal::Removal;
 use crate::server::now;
 use crate::session::{Session, Thing};
-
-/// How long it rests before it looks again.
-const PAUSE: Duration = Duration::from_secs(2);
 
 /// Makes one folder, bucket or server like another one.
 #[derive(Args)]
@@ -82,7 +78,7 @@ impl Mirror {
             if let Err(error) = done {
                 session.say.failure(&session.program, &error);
             }
-            sleep(PAUSE).await;
+            sleep(WATCH_EVERY).await;
         }
     }
 

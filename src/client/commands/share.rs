@@ -21,7 +21,7 @@ use crate::server::now;
 use crate::session::Session;
 
 /// For how long a link may be good.
-const LIFETIME_MAX: Duration = Duration::from_secs(604_800);
+pub(super) const LIFETIME_MAX: Duration = Duration::from_secs(604_800);
 
 /// What a link is for.
 #[derive(Subcommand)]
@@ -110,6 +110,20 @@ impl Word {
     }
 }
 
+/// A link by which an object is fetched.
+pub(super) async fn link(
+    session: &Session,
+    at: &Remote,
+    version: Option<&str>,
+    lifetime: Duration,
+) -> Result<String, Error> {
+    let mut ask = Ask::new(Method::GET, &at.bucket, &at.key);
+    if let Some(version) = version {
+        ask = ask.query("versionId", version);
+    }
+    session.server(&at.alias)?.link(&ask, lifetime).await
+}
+
 /// Links, each with what is remembered of it.
 type Links = Map<String, Value>;
 
@@ -130,11 +144,7 @@ impl Shared {
         let mut links = Links::new();
         for at in objects {
             must_be_object(at)?;
-            let mut ask = Ask::new(Method::GET, &at.bucket, &at.key);
-            if let Some(version) = version {
-                ask = ask.query("versionId", version);
-            }
-            let link = session.server(&at.alias)?.link(&ask, self.expire).await?;
+            let link = link(session, at, version, self.expire).await?;
             let about = self.told(session, at, &link, ("versionID", version))?;
             links.insert(link, about);
         }
