@@ -210,3 +210,16 @@ def mc_flags_a_folder_is_closed_whose_statements_mc_joined_with_others(server):
     mc("anonymous", "set", "none", f"{ALIAS}/{bucket}/a")
     equal(mc.records("anonymous", "set", "none", f"{ALIAS}/{bucket}")[0]["permission"], "custom", "a bucket in which a folder stays open")
     equal([server.plain("GET", f"/{bucket}{how}{key}")[0] for key in "ab" for how in ("/", "?prefix=")], [403, 403, 200, 200], "to fetch and to list each")
+
+
+@check
+def hosts_are_found_and_headers_sent_as_the_command_line_says(server):
+    mc, bucket, port = client(server, "sarsen"), server.bucket(), server.address.split(":")[1]
+    mc.variables["MC_HOST_far"] = f"http://{USER}:{PASSWORD}@nowhere.invalid:{port}"
+    mc.refused("cannot be reached", "ls", "far", "--resolve", "nowhere.invalid:1=127.0.0.1")
+    mc("--resolve", f"nowhere.invalid:{port}=127.0.0.1", "-H", "x-amz-meta-by: me", "pipe", f"far/{bucket}/k", given=b"x")
+    equal(server.client().head_object(Bucket=bucket, Key="k")["Metadata"], {"by": "me"}, "a header that was added")
+    mc.variables["MC_RESOLVE"] = "nowhere.invalid=127.0.0.1"
+    for folder in ("a/b", "c/"):
+        mc("mb", f"far/{bucket}-new/{folder}")
+    equal([one["Key"] for one in server.client().list_objects_v2(Bucket=f"{bucket}-new")["Contents"]], ["a/b/", "c/"], "folders")

@@ -172,6 +172,8 @@ def mc_scripts_bring_their_keys():
         mc("pipe", one, "s/bucket/one", given=data)
         mc("cp", one, two, "s/bucket/one", "s/bucket/two")
         equal(mc.raw("cat", two, "s/bucket/two"), data, "the bytes")
+        mc("pipe", "--encrypt-key", f"s/bucket={'x' * 32},s/bucket/old={'=' * 32}", "s/bucket/old", given=b"as before 2024")
+        equal(mc("cat", f"--enc-c=s/bucket/old={'3d' * 32}", "s/bucket/old"), "as before 2024", "by a key of plain bytes")
         equal([mc.ended("stat", *key, "s/bucket/two")[0] for key in ([], [one], [two])], [1, 1, 0], "with no key, a wrong one, its own")
         for flag, want in (("--enc-s3=s/bucket", "AES256"), ("--enc-kms=s/bucket=master", "aws:kms")):
             mc("pipe", flag, "s/bucket/k", given=b"x")

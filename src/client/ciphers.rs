@@ -17,6 +17,9 @@ pub(crate) struct Opening {
     /// The key of objects whose names begin so: 32 bytes, in base64 or hex.
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX=KEY")]
     enc_c: Vec<String>,
+    /// What that was until 2024: with commas in between, and the bytes of a key may stand for themselves.
+    #[arg(long, hide = true, value_delimiter = ',')]
+    encrypt_key: Vec<String>,
 }
 
 /// What whoever writes may say.
@@ -27,6 +30,9 @@ pub(crate) struct Sealing {
     /// Have objects whose names begin so encrypted with a key that the server chooses.
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX")]
     enc_s3: Vec<String>,
+    /// What that was until 2024.
+    #[arg(long, hide = true, value_delimiter = ',')]
+    encrypt: Vec<String>,
     /// The same with the master key of this name.
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX=NAME")]
     enc_kms: Vec<String>,
@@ -50,7 +56,14 @@ impl Opening {
             let (prefix, text) = text.trim_end_matches('=').rsplit_once('=')?;
             Some((prefix.to_owned(), Cipher::Customer(key(text)?)))
         };
-        let rules: Option<_> = self.enc_c.iter().map(rule).collect();
+        let old_rule = |text: &String| {
+            let (prefix, key) = text.trim().split_once('=')?;
+            let bytes = key.as_bytes().try_into().ok();
+            let plain = bytes.map(|key| (prefix.to_owned(), Cipher::Customer(key)));
+            plain.or_else(|| rule(&text.trim().to_owned()))
+        };
+        let old = self.encrypt_key.iter().map(old_rule);
+        let rules: Option<_> = self.enc_c.iter().map(rule).chain(old).collect();
         let advice = "--enc-c takes ALIAS/BUCKET/PREFIX=KEY, with 32 bytes in base64 or hex";
         rules
             .map(Ciphers)
@@ -73,6 +86,7 @@ impl Sealing {
         rules.extend(
             self.enc_s3
                 .iter()
+                .chain(&self.encrypt)
                 .map(|prefix| (prefix.clone(), Cipher::Server)),
         );
         for text in &self.enc_kms {

@@ -26,12 +26,14 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::{Shell, generate};
+use http::{HeaderName, HeaderValue};
 use types::Timestamp;
 
 use crate::ciphers::Ciphers;
 use crate::commands::admin::keys::date;
 use crate::error::Error;
 use crate::list::Of;
+use crate::resolver::{self, Pin};
 use crate::server::now;
 use crate::session::Session;
 
@@ -83,9 +85,23 @@ pub(crate) struct Common {
     /// Fetch no more in a second.
     #[arg(long, global = true, value_name = "SIZE", value_parser = find::bytes)]
     pub(crate) limit_download: Option<u64>,
+    /// Find a host at this address.
+    #[arg(long, global = true, value_name = "HOST[:PORT]=IP", value_parser = resolver::pin)]
+    pub(crate) resolve: Vec<Pin>,
+    /// Send this header with every request.
+    #[arg(short = 'H', long, global = true, value_name = "NAME:VALUE", value_parser = header)]
+    pub(crate) custom_header: Vec<(HeaderName, HeaderValue)>,
     /// There is no pager.
     #[arg(long = "disable-pager", alias = "dp", global = true, hide = true)]
     _disable_pager: bool,
+}
+
+fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
+    let read = || {
+        let (name, value) = text.split_once(':')?;
+        Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
+    };
+    read().ok_or_else(|| "it must be like NAME:VALUE".to_owned())
 }
 
 /// What is to be done.

@@ -22,6 +22,7 @@ mod pace;
 mod place;
 mod preserved;
 mod removal;
+mod resolver;
 mod run;
 mod say;
 mod server;

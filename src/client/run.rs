@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{Arg, CommandFactory, FromArgMatches};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
@@ -14,6 +14,7 @@ use crate::commands::{Common, Line};
 use crate::config::Config;
 use crate::error::Error;
 use crate::pace::Pace;
+use crate::resolver;
 use crate::say::Say;
 use crate::server::Transit;
 use crate::session::Session;
@@ -32,7 +33,10 @@ pub fn is_for_client(arguments: &[OsString]) -> bool {
     while let Some(word) = words.next() {
         match &*word {
             "help" => {}
-            "-C" | "--config-dir" | "--config-folder" | "--limit-upload" | "--limit-download" => {
+            flag if grammar
+                .get_arguments()
+                .any(|known| takes_value(known, flag)) =>
+            {
                 drop(words.next())
             }
             flag if flag.starts_with('-') => {}
@@ -40,6 +44,17 @@ pub fn is_for_client(arguments: &[OsString]) -> bool {
         }
     }
     false
+}
+
+/// Whether the next word belongs to a flag that is written so.
+fn takes_value(known: &Arg, flag: &str) -> bool {
+    let longs = known
+        .get_long()
+        .into_iter()
+        .chain(known.get_all_aliases().into_iter().flatten());
+    let short = known.get_short().map(|short| format!("-{short}"));
+    let mut ways = longs.map(|long| format!("--{long}")).chain(short);
+    known.get_action().takes_values() && ways.any(|way| way == flag)
 }
 
 /// The words of the client, each with what it is for.
@@ -109,6 +124,12 @@ fn session(
     say: Say,
     variables: &BTreeMap<String, String>,
 ) -> Result<Session, Error> {
+    let named = variables
+        .get("MC_RESOLVE")
+        .into_iter()
+        .flat_map(|all| all.split_terminator(','));
+    let pins: Result<Vec<_>, _> = named.map(resolver::pin).collect();
+    let pins = pins.map_err(|why| Error::Usage(format!("MC_RESOLVE: {why}")))?;
     Ok(Session {
         program: program.to_owned(),
         say,
@@ -121,6 +142,8 @@ fn session(
         transit: Transit {
             up: common.limit_upload.and_then(Pace::new),
             down: common.limit_download.and_then(Pace::new),
+            pins: [common.resolve.clone(), pins].concat(),
+            headers: common.custom_header.iter().cloned().collect(),
             ..Transit::default()
         },
         servers: Mutex::default(),

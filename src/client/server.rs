@@ -9,7 +9,7 @@ use auth::{AccessKey, PayloadHash, SecretKey, Signer};
 use bytes::{Bytes, BytesMut};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::uri::{Authority, Scheme};
-use http::{HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -28,6 +28,7 @@ use crate::error::{Error, Refusal};
 use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::place::Remote;
+use crate::resolver::{Pin, Resolver};
 use crate::tls::{self, Trust};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
@@ -48,12 +49,17 @@ pub(crate) struct Transit {
     pub(crate) ciphers: Ciphers,
     pub(crate) up: Option<Pace>,
     pub(crate) down: Option<Pace>,
+    pub(crate) pins: Vec<Pin>,
+    /// Sent with every request.
+    pub(crate) headers: HeaderMap,
 }
+
+type Connections = Client<HttpsConnector<HttpConnector<Resolver>>, Sending>;
 
 /// A server, as whom an alias names.
 pub(crate) struct Server {
     alias: String,
-    client: Client<HttpsConnector<HttpConnector>, Sending>,
+    client: Connections,
     scheme: Scheme,
     authority: Authority,
     credential: Option<(AccessKey, SecretKey)>,
@@ -75,6 +81,7 @@ impl Server {
         trust: Trust,
         authorities: &Path,
         debug: bool,
+        transit: Transit,
     ) -> Result<Self, Error> {
         let wrong = |why: &str| {
             Error::Usage(format!(
@@ -102,9 +109,13 @@ impl Server {
         };
         // To read all certificates of the machine takes a while.
         let trust = if plain { Trust::Anybody } else { trust };
+        let resolver = Resolver {
+            pins: transit.pins.clone(),
+            port: authority.port_u16().unwrap_or(if plain { 80 } else { 443 }),
+        };
         Ok(Self {
             alias: name.to_owned(),
-            client: client(trust, authorities)?,
+            client: client(trust, authorities, resolver)?,
             scheme: url.scheme().cloned().unwrap_or(Scheme::HTTP),
             authority: authority.clone(),
             credential,
@@ -118,7 +129,7 @@ impl Server {
             },
             signers: Mutex::default(),
             regions: Mutex::default(),
-            transit: Transit::default(),
+            transit,
             debug,
         })
     }
@@ -330,7 +341,8 @@ impl Server {
 
     fn request(&self, ask: &Ask, region: &str) -> Result<Request<Sending>, Error> {
         let (authority, path) = self.address(ask, region);
-        let mut headers = ask.headers.clone();
+        let mut headers = self.transit.headers.clone();
+        headers.extend(ask.headers.clone());
         let host = HeaderValue::from_str(&authority);
         headers.insert(HOST, host.map_err(|_| Error::Unclear(authority.clone()))?);
         if let Some(token) = &self.token {
@@ -424,11 +436,8 @@ impl Server {
     }
 }
 
-fn client(
-    trust: Trust,
-    authorities: &Path,
-) -> Result<Client<HttpsConnector<HttpConnector>, Sending>, Error> {
-    let mut connector = HttpConnector::new();
+fn client(trust: Trust, authorities: &Path, resolver: Resolver) -> Result<Connections, Error> {
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(CONNECT_WITHIN));
@@ -498,7 +507,14 @@ mod tests {
     fn server(url: &str, path: &str) -> Result<Server, Error> {
         let mut alias = Alias::new(url, "key", "secret");
         path.clone_into(&mut alias.path);
-        Server::new("a", &alias, Trust::Anybody, Path::new("/nowhere"), false)
+        Server::new(
+            "a",
+            &alias,
+            Trust::Anybody,
+            Path::new("/nowhere"),
+            false,
+            Transit::default(),
+        )
     }
 
     #[test]

@@ -76,9 +76,14 @@ impl Session {
     /// A server that may not be in the configuration yet.
     pub(crate) fn probe(&self, name: &str, alias: &Alias) -> Result<Server, Error> {
         let authorities = self.config.directory().join("certs/CAs");
-        let mut server = Server::new(name, alias, self.trust, &authorities, self.debug)?;
-        server.transit = self.transit.clone();
-        Ok(server)
+        Server::new(
+            name,
+            alias,
+            self.trust,
+            &authorities,
+            self.debug,
+            self.transit.clone(),
+        )
     }
 
     /// What `mc` calls a place in its fields: a whole path, or a URL that is not encoded.

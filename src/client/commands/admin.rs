@@ -58,6 +58,7 @@ pub(crate) enum Word {
     /// Look at objects, and mend them.
     Heal(heal::Heal),
     /// Empty pools, and hear how far that is.
+    #[command(alias = "decom")]
     Decommission(operate::Decommission),
     /// Spread objects over all pools, and hear how far that is.
     Rebalance(operate::Rebalance),

@@ -29,7 +29,7 @@ pub(crate) struct Mb {
     /// Objects keep their versions.
     #[arg(long)]
     with_versioning: bool,
-    /// ALIAS/BUCKET, or a directory.
+    /// ALIAS/BUCKET, ALIAS/BUCKET/FOLDER, or a directory.
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<String>,
 }
@@ -58,12 +58,19 @@ impl Mb {
     /// Says in which region.
     async fn make(&self, session: &Session, path: &str) -> Result<String, Error> {
         let (server, at) = session.in_bucket(path)?;
-        if !at.key.is_empty() {
-            return Err(Error::Usage(format!(
-                "`{at}` is more than a bucket, and folders need not be made"
-            )));
-        }
         let region = server.locate(&at.bucket, self.region.as_deref());
+        // Whoever may write there need not be let make buckets.
+        let folder = Ask::new(
+            Method::PUT,
+            &at.bucket,
+            &format!("{}/", at.key.trim_end_matches('/')),
+        );
+        if !at.key.is_empty() {
+            match server.ask(&folder).await {
+                Err(error) if error.code() == "NoSuchBucket" => {}
+                made => return made.map(|_| region),
+            }
+        }
         let mut ask = buckets::make(&at.bucket, &region);
         if self.with_lock {
             ask = ask.header(
@@ -79,6 +86,9 @@ impl Mb {
             let document = versioning_configuration(Some(Versioning::Enabled));
             let ask = Ask::new(Method::PUT, &at.bucket, "").query("versioning", "");
             server.ask(&ask.body(document).summed()).await?;
+        }
+        if !at.key.is_empty() {
+            server.ask(&folder).await?;
         }
         Ok(region)
     }

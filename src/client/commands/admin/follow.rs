@@ -15,7 +15,7 @@ use crate::say::size;
 use crate::session::Session;
 
 /// What can happen, in the words of `mc`. Not every server tells all of it.
-const CALLS: [&str; 8] = [
+const CALLS: [&str; 13] = [
     "s3",
     "internal",
     "storage",
@@ -24,6 +24,11 @@ const CALLS: [&str; 8] = [
     "healing",
     "bootstrap",
     "ilm",
+    "batch-keyrotation",
+    "decommission",
+    "formatting",
+    "kms",
+    "rebalance",
 ];
 
 /// Shows requests as they are answered.
