@@ -98,9 +98,17 @@ impl Access {
         *self.vouchers.write() = vouchers;
     }
 
-    fn lets_in(&self, signatory: &Signatory, now: Timestamp) -> bool {
-        let is_believed = |voucher| self.vouchers.read().contains(voucher);
-        signatory.is_enabled(now) && signatory.voucher().is_none_or(is_believed)
+    fn let_in(&self, signatory: &Signatory, now: Timestamp) -> Result<(), S3Error> {
+        let why = match signatory.voucher() {
+            _ if !signatory.is_enabled(now) => {
+                "Your account is disabled; please contact your administrator."
+            }
+            Some(voucher) if !self.vouchers.read().contains(voucher) => {
+                "The identity provider that vouched for you is switched off, or not known to this node."
+            }
+            _ => return Ok(()),
+        };
+        Err(S3Error::new(ErrorCode::InvalidAccessKeyId, why))
     }
 
     /// The sessions that this node knows of.
@@ -199,10 +207,7 @@ impl Access {
             Some(token) => self.signatory_of_session(claimed, token, now).await?,
         };
         let verified = verify(&signatory).map_err(|error| of_auth(&error))?;
-        if !self.lets_in(&signatory, now) {
-            let message = "Your account is disabled; please contact your administrator.";
-            return Err(S3Error::new(ErrorCode::InvalidAccessKeyId, message));
-        }
+        self.let_in(&signatory, now)?;
         if let Some(session) = &signatory.session {
             self.roll.note(session, now);
         }
@@ -220,7 +225,7 @@ impl Access {
         let state = self.ledger.view();
         let signatory = |key: &AccessKey| {
             let signatory = self.signatories.of_key(key, &state);
-            signatory.filter(|signatory| self.lets_in(signatory, now))
+            signatory.filter(|signatory| self.let_in(signatory, now).is_ok())
         };
         let verified = verify_scraper(token, now, |key| Some(signatory(key)?.secret.clone()));
         let found =

@@ -24,7 +24,7 @@ pub(crate) struct Signatory {
     pub(crate) groups: Vec<String>,
     enabled: bool,
     ends_ms: Option<u64>,
-    /// The last one: it is derived once per day and region, not once per request.
+    /// The last one: but for sessions, which are not kept, it is derived once per day and region.
     signing: Mutex<Option<SigningKey>>,
 }
 

@@ -1,7 +1,9 @@
 //! Whoever had a session once is looked up again from time to time: they may have left the directory, or some of their groups.
 
 use std::io;
+use std::mem::replace;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ledger::{Command, Identities, IdentityChange, Ledger};
 use tokio::time::{sleep, timeout};
@@ -12,9 +14,11 @@ use crate::door::now;
 impl Ldap {
     /// Looks everybody up as often as operators want, on the node that leads the ledger. Never ends.
     pub async fn watch(self: Arc<Self>, ledger: Arc<Ledger>) {
+        // It may have been switched off for long.
+        let mut wait = Duration::ZERO;
         loop {
             let due = tokio::select! {
-                () = sleep(self.directory.check_every) => ledger.leads(),
+                () = sleep(replace(&mut wait, self.directory.check_every)) => ledger.leads(),
                 () = self.hurry.notified() => true,
             };
             if !due {
