@@ -396,10 +396,7 @@ impl Committer {
             files.extend(value.map(|value| value.head.data));
         };
         let mut walk = self.tree.walk(&prefix)?;
-        while let Some((key, value)) = walk.next()? {
-            if !key.starts_with(&prefix) {
-                break;
-            }
+        while let Some((key, value)) = walk.next_under(&prefix)? {
             if self.in_batch(key).is_none() {
                 listed(key, value);
             }

@@ -276,8 +276,7 @@ impl Shared {
         let mut walk = self.tree().walk(start)?;
         let mut page = Page::new(scan);
         loop {
-            let next = walk.next()?;
-            let Some((key, value)) = next.filter(|(key, _)| key.starts_with(&scan.prefix)) else {
+            let Some((key, value)) = walk.next_under(&scan.prefix)? else {
                 // The last register of all, or of the prefix.
                 page.end_register(&self.settled.read());
                 return Ok(page.page);
@@ -316,8 +315,8 @@ impl Shared {
         let start = keys::meta_key(prefix);
         let mut walk = self.tree().walk(&start)?;
         let mut found = Vec::new();
-        while let Some((key, value)) = walk.next()? {
-            let Some(name) = keys::meta_name(key).filter(|_| key.starts_with(&start)) else {
+        while let Some((key, value)) = walk.next_under(&start)? {
+            let Some(name) = keys::meta_name(key) else {
                 break;
             };
             let value =

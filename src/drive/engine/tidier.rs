@@ -193,6 +193,9 @@ impl Tidier {
                 .collect()
         };
         for id in candidates {
+            if shared.chores.look(|chores| chores.stop) {
+                return;
+            }
             match collect(shared, id) {
                 Ok(()) => self.leaving.extend(shared.segments.take_out(id)),
                 Err(error @ (Error::Offline(_) | Error::Full)) => {

@@ -61,7 +61,7 @@ impl Tree {
         access: Access,
     ) -> Result<Option<Vec<u8>>, Error> {
         let mut walk = self.walk_at(key, seal.register_hash(filter_part(key)), access)?;
-        let found = walk.next()?;
+        let found = walk.next_under(key)?;
         Ok(found
             .filter(|(at, _)| *at == key)
             .map(|(_, value)| value.to_vec()))
@@ -76,7 +76,7 @@ impl Tree {
         mut more: impl FnMut(&[u8], Value) -> bool,
     ) -> Result<(), Error> {
         let mut walk = self.walk_at(register, hash, access)?;
-        while let Some((key, value)) = walk.next()? {
+        while let Some((key, value)) = walk.next_under(register)? {
             if !is_row_of(register, key) {
                 break;
             }

@@ -91,8 +91,21 @@ impl Merge {
 
     /// The next key and its newest value; keys that are gone are left out.
     pub(crate) fn next(&mut self) -> Result<Option<Living<'_>>, Error> {
+        self.next_under(&[])
+    }
+
+    /// The same as long as keys begin with `prefix`. It ends at the first that does not, be that a mark: behind a key that
+    /// was deleted with its neighbours there may be millions.
+    pub(crate) fn next_under(&mut self, prefix: &[u8]) -> Result<Option<Living<'_>>, Error> {
         while self.step()? {
-            if self.front().and_then(Source::value).is_some() {
+            let front = self.front();
+            if !front
+                .and_then(Source::key)
+                .is_some_and(|key| key.starts_with(prefix))
+            {
+                return Ok(None);
+            }
+            if front.and_then(Source::value).is_some() {
                 break;
             }
         }
@@ -209,5 +222,23 @@ impl Merge {
             place += 1;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_walk_under_a_prefix_does_not_pass_the_marks_behind_it() {
+        let mut table = Memtable::default();
+        for key in ["a1", "a2", "a3", "b1", "b2", "c"] {
+            let is_living = matches!(key, "a2" | "c");
+            table.insert(key.as_bytes(), is_living.then_some(b"x"));
+        }
+        let mut walk = Merge::new([Arc::new(RwLock::new(table))], [], b"a", Access::Point).unwrap();
+        assert_eq!(walk.next_under(b"a"), Ok(Some((&b"a2"[..], &b"x"[..]))));
+        assert_eq!(walk.next_under(b"a"), Ok(None));
+        assert_eq!(walk.next_entry(), Ok(Some((&b"b2"[..], None))));
     }
 }
