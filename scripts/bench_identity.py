@@ -17,6 +17,8 @@ from concurrent.futures import ThreadPoolExecutor
 from bench_cluster import KIB, Client, Group, several
 
 ADMINISTRATORS, READERS, OBJECTS, STATEMENTS = 16, 64, 1000, 100
+# Reads are measured so many times as often: a shared machine changes its pace within seconds.
+READ_ROUNDS = 5
 
 
 def policy(number):
@@ -114,7 +116,7 @@ def reads(options):
             group.run("put", 4 * KIB, 16, "--ops", OBJECTS)
         os.sync()
         # In the first round policies are compiled.
-        rounds = [(rate(alone, options.bench.USER), rate(crowded, "user#")) for _ in range(options.rounds + 1)][1:]
+        rounds = [(rate(alone, options.bench.USER), rate(crowded, "user#")) for _ in range(READ_ROUNDS * options.rounds + 1)][1:]
     return [share("GET 4 KiB, users / root alone", rounds),
             ("memory per user", f"{memory:.2f} KiB", "≤ 2 KiB", memory <= 2)]
 
@@ -137,7 +139,7 @@ def main(bench, words):
     parser.add_argument("--users", type=int, default=10_000, help=f"at least {READERS}")
     parser.add_argument("--policies", type=int, default=1000, help=f"of {STATEMENTS} statements each")
     parser.add_argument("--rounds", type=int, default=21, help="two at least")
-    parser.add_argument("--seconds", type=float, default=2, help="of each measurement of reads")
+    parser.add_argument("--seconds", type=float, default=0.75, help="of each measurement of reads")
     parser.add_argument("--only", choices=["reads", "changes"])
     parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-identity", help="where the data goes")

@@ -13,6 +13,7 @@ use types::{BucketName, Timestamp};
 
 use crate::access::Identified;
 use crate::policies::Policies;
+use crate::signatory::Signatory;
 
 /// Where a request comes from.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +27,7 @@ pub struct Caller {
 /// Whoever sent a request.
 pub struct Asker {
     identity: Identity,
+    signatory: Option<Arc<Signatory>>,
     context: Context,
     policies: Arc<Policies>,
 }
@@ -74,6 +76,7 @@ impl Asker {
         }
         Self {
             identity,
+            signatory: of.signatory.clone(),
             context: known,
             policies,
         }
@@ -126,6 +129,7 @@ impl Asker {
         context.set(key, value);
         Self {
             identity: self.identity.clone(),
+            signatory: self.signatory.clone(),
             context,
             policies: Arc::clone(&self.policies),
         }
@@ -157,7 +161,8 @@ impl Asker {
 
     /// The policies that have a say on a resource.
     pub fn say(&self, state: &State, resource: &Resource) -> Result<Say, S3Error> {
-        let say = self.policies.say(state, &self.identity, resource.bucket());
+        let who = (&self.identity, self.signatory.as_deref());
+        let say = self.policies.say(state, who, resource.bucket());
         say.ok_or_else(|| ErrorCode::AccessDenied.into())
     }
 }

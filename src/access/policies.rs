@@ -1,19 +1,19 @@
 //! Policies, ready to decide.
 
 use std::borrow::Borrow;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
 use auth::{AccessKey, Identity, Malformed, Owner, Policy, Say, built_in};
-use ledger::{Edition, Identities, State};
+use ledger::State;
 use parking_lot::Mutex;
 use types::{BucketId, BucketName};
 
+use crate::signatory::{Held, Signatory};
+
 /// So many of each kind are kept ready.
 const READY_MAX: usize = 4096;
-/// Of so many users it is kept which policies they have.
-const HELD_MAX: usize = 65_536;
 
 /// Policies that were read, each with what tells it from the next one of the same place.
 struct Ready<K, V>(Mutex<HashMap<K, (V, Arc<Policy>)>>);
@@ -49,13 +49,6 @@ impl<K: Hash + Eq, V: PartialEq + Clone> Ready<K, V> {
     }
 }
 
-/// Which policies users have, their groups' too, for as long as no identity changes.
-#[derive(Default)]
-struct Held {
-    edition: Option<Edition<Identities>>,
-    by_user: HashMap<String, Arc<[Arc<Policy>]>>,
-}
-
 /// The policies of buckets and sessions by their text, and those with names and of keys by the entry that wrote them.
 #[derive(Default)]
 pub(crate) struct Policies {
@@ -63,7 +56,6 @@ pub(crate) struct Policies {
     sessions: Ready<String, String>,
     named: Ready<String, u64>,
     keys: Ready<String, u64>,
-    held: Mutex<Held>,
 }
 
 impl Policies {
@@ -72,7 +64,7 @@ impl Policies {
     pub(crate) fn say(
         &self,
         state: &State,
-        identity: &Identity,
+        (identity, signatory): (&Identity, Option<&Signatory>),
         bucket: Option<&BucketName>,
     ) -> Option<Say> {
         let mut say = Say::default();
@@ -97,12 +89,8 @@ impl Policies {
         if let Identity::Root(_) = identity {
             return Some(say);
         }
-        let owner = identity.session().map(|session| &session.owner);
-        if let Some(Owner::Guest(_, names)) = owner {
-            let policies = names.iter().map(|name| self.named(state, name));
-            say.user = policies.collect::<Option<_>>()?;
-        } else if let Some(user) = identity.user() {
-            say.user = self.held_by(state, user)?;
+        if let Some(signatory) = signatory {
+            say.user = signatory.policies(state, || self.held_by(state, &signatory.owner))?;
         }
         let bucket = bucket.and_then(|name| Some((name, state.buckets.get(name.as_str())?)));
         if let Some((name, bucket)) = bucket
@@ -115,22 +103,17 @@ impl Policies {
         Some(say)
     }
 
-    fn held_by(&self, state: &State, user: &str) -> Option<Arc<[Arc<Policy>]>> {
+    fn held_by(&self, state: &State, owner: &Owner) -> Held {
         let identities = &state.identities;
-        let edition = Some(identities.edition());
-        let mut held = self.held.lock();
-        if held.edition != edition || held.by_user.len() >= HELD_MAX {
-            held.edition = edition;
-            held.by_user = HashMap::new();
-        }
-        if let Some(policies) = held.by_user.get(user) {
-            return Some(Arc::clone(policies));
-        }
-        let names = identities.policies_of(identities.users.get(user)?);
-        let policies = names.into_iter().map(|name| self.named(state, name));
-        let policies: Arc<[_]> = policies.collect::<Option<_>>()?;
-        held.by_user.insert(user.to_owned(), Arc::clone(&policies));
-        Some(policies)
+        let names = match owner {
+            Owner::Root => BTreeSet::new(),
+            Owner::User(name) => identities.policies_of(identities.users.get(name)?),
+            Owner::Guest(_, names) => names.iter().map(String::as_str).collect(),
+        };
+        names
+            .into_iter()
+            .map(|name| self.named(state, name))
+            .collect()
     }
 
     pub(crate) fn named(&self, state: &State, name: &str) -> Option<Arc<Policy>> {

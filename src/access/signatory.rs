@@ -2,10 +2,10 @@
 //! processor if users are many: so it is looked up once, and kept in one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
-use auth::{AccessKey, Owner, Scope, SecretKey, Session, SigningKey};
-use ledger::{Credential, State};
+use auth::{AccessKey, Owner, Policy, Scope, SecretKey, Session, SigningKey};
+use ledger::{Credential, Edition, Identities, State};
 use parking_lot::Mutex;
 use types::Timestamp;
 
@@ -26,7 +26,13 @@ pub(crate) struct Signatory {
     ends_ms: Option<u64>,
     /// The last one: but for sessions, which are not kept, it is derived once per day and region.
     signing: Mutex<Option<SigningKey>>,
+    /// Of which identities all this is.
+    edition: Edition<Identities>,
+    policies: OnceLock<Held>,
 }
+
+/// The policies of somebody, and of their groups. `None` if one of them cannot be had.
+pub(crate) type Held = Option<Arc<[Arc<Policy>]>>;
 
 impl Signatory {
     fn new(owner: Owner, secret: SecretKey, state: &State) -> Self {
@@ -46,6 +52,8 @@ impl Signatory {
             enabled,
             ends_ms: None,
             signing: Mutex::default(),
+            edition: state.identities.edition(),
+            policies: OnceLock::new(),
         }
     }
 
@@ -93,6 +101,14 @@ impl Signatory {
         match &self.owner {
             Owner::Guest(name, _) => name.split('=').next(),
             Owner::Root | Owner::User(_) => self.login.as_ref().map(|_| DIRECTORY),
+        }
+    }
+
+    /// The owner's policies in a state, which may be a later one.
+    pub(crate) fn policies(&self, state: &State, look_up: impl FnOnce() -> Held) -> Held {
+        match self.edition == state.identities.edition() {
+            true => self.policies.get_or_init(look_up).clone(),
+            false => look_up(),
         }
     }
 

@@ -10,6 +10,8 @@ use crate::action::Actions;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Index {
     places: Vec<Place>,
+    /// The first half of the lead of each: among many policies few are in a cache of the processor, and these are few lines.
+    heads: Vec<u64>,
     /// What all beginnings but the empty one begin with.
     shared: Vec<u8>,
 }
@@ -44,6 +46,11 @@ fn lead(text: &[u8]) -> u128 {
     u128::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
 }
 
+/// The same of heads.
+fn head(lead: u128) -> u64 {
+    u64::try_from(lead >> 64).unwrap_or(u64::MAX)
+}
+
 impl Index {
     pub(super) fn new(statements: &[Statement]) -> Self {
         let all = statements.iter().enumerate();
@@ -64,6 +71,7 @@ impl Index {
             .zip(named.next_back().unwrap_or(first).bytes());
         let mut index = Self {
             places: Vec::new(),
+            heads: Vec::new(),
             shared: pairs
                 .map_while(|(one, other)| (one == other).then_some(one))
                 .collect(),
@@ -96,6 +104,7 @@ impl Index {
                         within: within.map(|(at, _)| at),
                         statements: vec![entry],
                     };
+                    index.heads.push(head(place.lead));
                     index.places.push(place);
                 }
             }
@@ -117,8 +126,10 @@ impl Index {
         let after = match name.as_bytes().strip_prefix(self.shared.as_slice()) {
             Some(rest) => {
                 let sought = (lead(rest), name);
-                self.places
-                    .partition_point(|place| (place.lead, place.begin.as_str()) <= sought)
+                let from = self.heads.partition_point(|it| *it < head(sought.0));
+                let to = self.heads.partition_point(|it| *it <= head(sought.0));
+                let alike = self.places.get(from..to).unwrap_or_default();
+                from + alike.partition_point(|place| (place.lead, place.begin.as_str()) <= sought)
             }
             None => usize::from(
                 self.places
