@@ -154,6 +154,7 @@ def secrets_are_made_policies_are_files_and_programs_have_keys(server):
     user.put_object(Bucket=bucket, Key="k", Body=b"x")
     refused("AccessDenied", user.create_bucket, Bucket="another-bucket")
     mc.refused("XMinioIAMPolicyInUse", "admin", "policy", "remove", "mycluster1", "one-bucket")
+    mc.refused("in 15 minutes at the earliest", "admin", "accesskey", "create", "mycluster1", "nobodys-secret", "--expiry-duration", "1m")
     made = mc.records("admin", "accesskey", "create", "mycluster1", "nobodys-secret", "--name", "backup", "--expiry-duration", "30d")[0]
     program = server.client(user=made["accessKey"], secret=made["secretKey"])
     program.put_object(Bucket=bucket, Key="k", Body=b"y")

@@ -43,6 +43,7 @@ def settings_count_at_once_and_are_remembered():
         past = mc.records(*words, "history", "mycluster1")[0]["entries"]
         equal([revision["targets"] for revision in past], ["site region=eu-west-1\n", "", "api requests_max=7 stale_uploads_expiry=1h\n"], "what was set")
         exported = mc(*words, "export", "mycluster1")
+        mc.refused("`admin config history` lists them", *words, "restore", "mycluster1", "1")
         mc(*words, "restore", "mycluster1", past[0]["restoreId"])
         equal(listed(server), 400, "a signature for another region")
         server.kill()

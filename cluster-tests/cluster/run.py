@@ -30,6 +30,7 @@ import power_checks  # noqa: E402,F401
 import rotation_checks  # noqa: E402,F401
 import run_checks  # noqa: E402,F401
 import suite_checks  # noqa: E402,F401
+import vouch_checks  # noqa: E402,F401
 from harness import BINARY, CHECKS  # noqa: E402
 from plan import Plan, Shared  # noqa: E402
 
