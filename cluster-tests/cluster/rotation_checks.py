@@ -79,7 +79,7 @@ def root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
             equal(rotate(victim, ROOT, NEW), (204, ""), "the first change")
             usual = time.monotonic() - began
             for number in range(20 * plan.rounds):
-                new, killer = (NEW[0], f"secret-number-{number}"), threading.Timer(dice.uniform(0.5, 1.5) * usual, victim.kill)
+                new, killer = (NEW[0], f"secret-number-{number}"), threading.Timer(dice.uniform(0.8, 1.2) * usual, victim.kill)
                 killer.start()
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     equal(rotate(victim, old, new), (204, ""), "the change")
@@ -91,4 +91,7 @@ def root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
                 old, dead = (new, old) if works(victim, new) else (old, new)
                 counts(lab, old, dead)
                 changed += old == new
+                # Kills gather around the moment of the change, however long it takes on a node that has just started.
+                usual *= 1 / 1.15 if old == new else 1.15
     print(f"       {changed} of {20 * plan.rounds} were made before the kill", flush=True)
+    equal(0 < changed < 20 * plan.rounds, True, "kills on both sides of the change")
