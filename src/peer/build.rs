@@ -4,9 +4,10 @@ use std::error::Error;
 use std::path::Path;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let protos = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
+    // From the room's directory, in which cargo runs this: a tree may have moved since this was compiled.
+    let protos = Path::new("../../proto");
     println!("cargo::rerun-if-changed={}", protos.display());
-    let mut files = protox::compile(["node.proto"], [&protos])?;
+    let mut files = protox::compile(["node.proto"], [protos])?;
     // `bulk.rs` has the other service.
     for file in &mut files.file {
         file.service.retain(|service| service.name() == "Node");
