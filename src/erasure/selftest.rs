@@ -145,10 +145,8 @@ fn check_frame() -> Result<(), Error> {
 fn check_md5() -> Result<(), Error> {
     // One more than any kernel takes side by side, so that the last goes alone.
     let mut streams = vec![Md5::new(); Md5::lanes() + 1];
-    let bytes = pattern(0);
-    let mut pairs: Vec<(&mut Md5, &[u8])> =
-        streams.iter_mut().map(|s| (s, bytes.as_slice())).collect();
-    Md5::update_together(&mut pairs);
+    let pieces = [pattern(0)];
+    Md5::update_together(streams.iter_mut().map(|stream| (stream, &pieces[..])));
     let right = streams
         .into_iter()
         .all(|stream| stream.finalize() == MD5.to_be_bytes());

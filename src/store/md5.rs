@@ -294,18 +294,10 @@ fn put_back(job: Job) -> Option<Arc<Stream>> {
     more.then_some(job.stream)
 }
 
-/// Advances all jobs, piece by piece, in step.
+/// Advances all jobs in step.
 fn hash(jobs: &mut [Job]) {
-    let pieces = |job: &Job| job.block.pieces.len();
-    let rounds = jobs.iter().map(pieces).max().unwrap_or(0);
-    for round in 0..rounds {
-        let step = |job| {
-            let Job { state, block, .. }: &mut Job = job;
-            block.pieces.get(round).map(|piece| (state, &piece[..]))
-        };
-        let mut lanes: Vec<(&mut Md5, &[u8])> = jobs.iter_mut().filter_map(step).collect();
-        Md5::update_together(&mut lanes);
-    }
+    let jobs = jobs.iter_mut();
+    Md5::update_together(jobs.map(|job| (&mut job.state, &job.block.pieces[..])));
 }
 
 #[cfg(test)]

@@ -193,9 +193,8 @@ impl ErasureSet {
         let len = usize::try_from(size).map_err(|_| Error::BodyLength { got: 0, want: size })?;
         let plan = Plan::dense(geometry, len);
         let mut block = Block::new(Buffer::small(plan.buffer_len()), plan);
-        let mut pieces = Vec::with_capacity(1);
         let mut left_over = Bytes::new();
-        fill(&mut block, body, &mut left_over, size, &mut pieces).await?;
+        fill(&mut block, body, &mut left_over, size).await?;
         if !left_over.is_empty() {
             return Err(Error::BodyLength {
                 got: size + 1,
@@ -204,8 +203,10 @@ impl ErasureSet {
             .into());
         }
         expect_end(body, size, size).await?;
+        let sealed = block.seal(&self.codec(geometry), key, 0);
+        let pieces: Vec<Bytes> = sealed.data().collect();
         let (md5, crc) = Digests::small(&pieces, body.summed().as_deref());
-        Ok((block.seal(&self.codec(geometry), key, 0), md5, crc))
+        Ok((sealed, md5, crc))
     }
 
     async fn take_in_large<B: Body>(
@@ -231,14 +232,7 @@ impl ErasureSet {
             };
             let begun = Instant::now();
             let mut block = Block::new(buffer, plan);
-            fill(
-                &mut block,
-                body,
-                &mut left_over,
-                extent.size,
-                &mut Vec::new(),
-            )
-            .await?;
+            fill(&mut block, body, &mut left_over, extent.size).await?;
             slow = begun.elapsed() >= LOAN_MAX;
             // Here and now: the block is in this core's cache, and handing it to another thread
             // costs more than coding it.
@@ -395,18 +389,13 @@ async fn fill<B: Body>(
     body: &mut B,
     left_over: &mut Bytes,
     size: u64,
-    pieces: &mut Vec<Bytes>,
 ) -> Result<(), WriteError<B::Error>> {
     let mut got = 0;
     let mut due = Instant::now() + LOAN_MAX;
     loop {
-        let before = left_over.clone();
+        let before = left_over.len();
         block.fill(left_over);
-        let taken = before.len() - left_over.len();
-        if taken > 0 {
-            got += u64::try_from(taken).unwrap_or(u64::MAX);
-            pieces.push(before.slice(..taken));
-        }
+        got += u64::try_from(before - left_over.len()).unwrap_or(u64::MAX);
         if block.is_full() {
             return Ok(());
         }

@@ -152,11 +152,7 @@ fn hashes() {
     for count in [1, 2, 4, 8, 16, 32] {
         let inputs = vec![vec![5u8; 256 << 10]; count];
         let mut streams = vec![Md5::new(); count];
-        let spent = micros(|| {
-            let slices = inputs.iter().map(Vec::as_slice);
-            let mut pairs: Vec<(&mut Md5, &[u8])> = streams.iter_mut().zip(slices).collect();
-            Md5::update_together(&mut pairs);
-        });
+        let spent = micros(|| Md5::update_together(streams.iter_mut().zip(inputs.chunks(1))));
         let speed = (count * (256 << 10)) as f64 / spent / 1e-6 / f64::from(1u32 << 30);
         println!("MD5 of {count:>2} streams       {speed:.2} GiB/s in all");
     }

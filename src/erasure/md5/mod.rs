@@ -7,8 +7,6 @@ mod rounds;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
-use std::cmp::Reverse;
-
 use rounds::{compress, words};
 
 const BLOCK_LEN: usize = 64;
@@ -68,10 +66,12 @@ impl Md5 {
         }
     }
 
-    /// Appends to each stream its own bytes, as [`Md5::update`] would one after the other, but
-    /// side by side on the CPU's vectors. Gains most when the slices have about the same length
-    /// and there are as many as [`Md5::lanes`].
-    pub fn update_together(streams: &mut [(&mut Self, &[u8])]) {
+    /// Appends to each stream its own pieces, as [`Md5::update`] would one after the other, but
+    /// side by side on the CPU's vectors. Gains most when all get about as many bytes, however these
+    /// are cut, and there are as many streams as [`Md5::lanes`].
+    pub fn update_together<'a, P: AsRef<[u8]> + 'a>(
+        streams: impl IntoIterator<Item = (&'a mut Self, &'a [P])>,
+    ) {
         append(Kernel::best(), streams);
     }
 
@@ -156,30 +156,35 @@ impl Kernel {
 }
 
 /// Appends to all streams, always to as many side by side as the kernel takes.
-fn append(kernel: Kernel, streams: &mut [(&mut Md5, &[u8])]) {
-    let mut lanes: Vec<Lane<'_>> = streams
-        .iter_mut()
-        .map(|(stream, bytes)| {
-            let blocks = stream.take_edges(bytes);
-            Lane {
-                state: &mut stream.state,
-                blocks,
-            }
-        })
-        .collect();
+fn append<'a, P: AsRef<[u8]> + 'a>(
+    kernel: Kernel,
+    streams: impl IntoIterator<Item = (&'a mut Md5, &'a [P])>,
+) {
+    let begin = |(md5, pieces): (_, &'a [P])| (md5, &[][..], pieces.iter());
+    let mut streams: Vec<(&mut Md5, &[[u8; BLOCK_LEN]], _)> =
+        streams.into_iter().map(begin).collect();
     loop {
-        lanes.retain(|lane| !lane.blocks.is_empty());
-        // The longest first: they have the most left to do side by side.
-        lanes.sort_by_key(|lane| Reverse(lane.blocks.len()));
-        let most = lanes.len().min(kernel.lanes_max());
-        let (group, _) = lanes.split_at_mut(most);
-        let Some(count) = group.last().map(|lane| lane.blocks.len()) else {
+        streams.retain_mut(|(md5, blocks, pieces)| {
+            while blocks.is_empty()
+                && let Some(piece) = pieces.next()
+            {
+                *blocks = md5.take_edges(piece.as_ref());
+            }
+            !blocks.is_empty()
+        });
+        let group = streams.iter().take(kernel.lanes_max());
+        let Some(count) = group.map(|(_, blocks, _)| blocks.len()).min() else {
             return;
         };
-        kernel.advance(group, count);
-        for lane in group {
-            (_, lane.blocks) = lane.blocks.split_at(count);
+        let mut lanes = Vec::with_capacity(kernel.lanes_max());
+        for (md5, blocks, _) in streams.iter_mut().take(kernel.lanes_max()) {
+            let (state, blocks) = (
+                &mut md5.state,
+                blocks.split_off(..count).unwrap_or_default(),
+            );
+            lanes.push(Lane { state, blocks });
         }
+        kernel.advance(&mut lanes, count);
     }
 }
 
@@ -250,11 +255,7 @@ mod tests {
             for count in 0..=35u64 {
                 let inputs: Vec<Vec<u8>> = (0..count).map(|seed| noise(64 * 7, seed)).collect();
                 let mut streams: Vec<Md5> = inputs.iter().map(|_| Md5::new()).collect();
-                let mut pairs: Vec<(&mut Md5, &[u8])> = streams
-                    .iter_mut()
-                    .zip(inputs.iter().map(Vec::as_slice))
-                    .collect();
-                append(kernel, &mut pairs);
+                append(kernel, streams.iter_mut().zip(inputs.chunks(1)));
                 for (stream, input) in streams.into_iter().zip(&inputs) {
                     assert_eq!(stream.finalize(), oracle(input), "{kernel:?} {count}");
                 }
@@ -270,11 +271,10 @@ mod tests {
         ) {
             for kernel in kernels() {
                 let mut streams: Vec<Md5> = inputs.iter().map(|_| Md5::new()).collect();
-                for start in (0..900).step_by(cut) {
-                    let pieces = inputs.iter().map(|i| i.get(start..(start + cut).min(i.len())).unwrap_or(&[]));
-                    let mut pairs: Vec<(&mut Md5, &[u8])> = streams.iter_mut().zip(pieces).collect();
-                    append(kernel, &mut pairs);
-                }
+                let cuts = inputs.iter().zip(cut..);
+                let pieces: Vec<Vec<&[u8]>> = cuts.map(|(input, cut)| input.chunks(cut).collect()).collect();
+                append(kernel, streams.iter_mut().zip(pieces.iter().map(|all| &all[..all.len() / 2])));
+                append(kernel, streams.iter_mut().zip(pieces.iter().map(|all| &all[all.len() / 2..])));
                 for (stream, input) in streams.into_iter().zip(&inputs) {
                     assert_eq!(stream.finalize(), oracle(input), "{kernel:?}");
                 }
