@@ -197,9 +197,9 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     door.alive(&op.bucket, bucket.id())?;
     let mut body = body(op, source.bytes, source.properties);
     let at = (bucket.id(), &op.key);
-    let lock = sealing::new_lock(door, (&bucket, &op.key), call, &mut body.properties).await?;
-    let (lock, whole) = (lock.as_ref(), (0, source.range.len()));
-    let mut body = Sealing::new(door, (at, lock), body, whole, false)?;
+    let mut lock = sealing::new_lock(door, (&bucket, &op.key), call, &mut body.properties).await?;
+    let whole = (0, source.range.len());
+    let mut body = Sealing::new(door, (at, lock.as_mut()), body, whole, false)?;
     let put = Put {
         versioning: versioning(bucket.versioning),
         expect: expect(door, at, &op.conditions)?,
@@ -214,6 +214,7 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     let mut written = written.map_err(of_write)?;
     room.fill();
     body.catch_up(written.version).await?;
+    let lock = lock.as_ref();
     sealing::open_sums(lock, &mut written.checksums)?;
     let checksum = written.checksums.iter().find_map(shown);
     let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
@@ -246,15 +247,14 @@ pub(crate) async fn part(door: &Door, op: &UploadPartCopy, call: &Call) -> Resul
     let cut = |source: &Head| part_of(op, source.size);
     let source = Source::begin(door, call, &op.source, cut).await?;
     let at = (bucket, &op.key);
-    let lock = lock_of(door, at, call, &upload).await?;
-    let lock = lock.as_ref();
+    let mut lock = lock_of(door, at, call, &upload).await?;
     let body = CopyBody {
         bytes: source.bytes,
         checksummer: wanted(&upload).map(|wanted| Checksummer::new(wanted.algorithm)),
         properties: Properties::default(),
     };
     let whole = (number, source.range.len());
-    let mut body = Sealing::new(door, (at, lock), body, whole, false)?;
+    let mut body = Sealing::new(door, (at, lock.as_mut()), body, whole, false)?;
     // A part takes its room for good with the object that it becomes a part of.
     let _room = door.quotas.take(&within, whole.1)?;
     let put = PutPart {
@@ -265,6 +265,7 @@ pub(crate) async fn part(door: &Door, op: &UploadPartCopy, call: &Call) -> Resul
     };
     let part = door.store.put_part(bucket, &op.key, id, &put, &mut body);
     let mut part = part.await.map_err(of_write)?;
+    let lock = lock.as_ref();
     sealing::open_extents(door, at, lock, [&mut part.extent])?;
     let document =
         s3wire::copy_part_result(part.etag(), part.modified, part_checksum(&part).as_ref());

@@ -169,15 +169,14 @@ pub(crate) async fn upload_part(
     check_wanted(&upload, &call)?;
     let now = call.now;
     let at = (bucket, &op.key);
-    let lock = lock_of(door, at, &call, &upload).await?;
-    let lock = lock.as_ref();
+    let mut lock = lock_of(door, at, &call, &upload).await?;
     let body = call.body(Properties::default())?;
     if body.size() > PART_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
     let (number, summed) = (number_of(op.part_number)?, body.has_md5());
     let whole = (number, body.size());
-    let mut body = Sealing::new(door, (at, lock), body, whole, summed)?;
+    let mut body = Sealing::new(door, (at, lock.as_mut()), body, whole, summed)?;
     // A part takes its room for good with the object that it becomes a part of.
     let _room = door.quotas.take(&within, whole.1)?;
     let put = PutPart {
@@ -191,6 +190,7 @@ pub(crate) async fn upload_part(
         WriteError::Store(error) => of_store(&error),
         WriteError::Body(error) => error,
     })?;
+    let lock = lock.as_ref();
     sealing::open_extents(door, at, lock, [&mut part.extent])?;
     let answer = Answer::empty(StatusCode::OK).with(ETAG, &format!("\"{}\"", part.etag()));
     let mut answer = sealing::with_lock(answer, lock);

@@ -106,14 +106,13 @@ pub(crate) async fn write(
     let now = call.now;
     body.properties = properties(op.new);
     let at = (bucket.id(), &op.key);
-    let lock = sealing::new_lock(door, (&bucket, &op.key), call, &mut body.properties).await?;
-    let lock = lock.as_ref();
+    let mut lock = sealing::new_lock(door, (&bucket, &op.key), call, &mut body.properties).await?;
     if body.size() > PUT_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
     let (spared, summed) = (body.can_be_spared(), body.has_md5());
     let whole = (0, body.size());
-    let mut body = Sealing::new(door, (at, lock), body, whole, summed)?;
+    let mut body = Sealing::new(door, (at, lock.as_mut()), body, whole, summed)?;
     let put = Put {
         versioning: versioning(bucket.versioning),
         expect: expect(door, at, &op.conditions)?,
@@ -133,6 +132,7 @@ pub(crate) async fn write(
     })?;
     room.fill();
     body.catch_up(written.version).await?;
+    let lock = lock.as_ref();
     sealing::open_sums(lock, &mut written.checksums)?;
     let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
     let answer = Answer::empty(StatusCode::OK).with(ETAG, &format!("\"{etag}\""));

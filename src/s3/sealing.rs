@@ -33,16 +33,19 @@ const KEY_MD5: HeaderName =
 pub(crate) type At<'a> = (BucketId, &'a ObjectKey);
 
 /// How an object is encrypted.
-#[derive(Clone)]
 pub(crate) struct Lock {
     key: DataKey,
     whose: Whose,
-    /// Of a new object: whose key its envelope was made with.
-    new: Option<Kind>,
+    /// Of a new object: its envelope.
+    new: Option<Envelope>,
+    /// Drawn along with a new key, for the first run that it encrypts: each draw is a call of the kernel.
+    salts: Option<Salts>,
 }
 
+/// That of a run, and that of its checksums.
+type Salts = [Salt; 2];
+
 /// Whose key opens it, as its client is told.
-#[derive(Clone)]
 enum Whose {
     /// The client's, with its MD5.
     Customer(String),
@@ -63,12 +66,18 @@ impl Lock {
             key,
             whose,
             new: None,
+            salts: None,
         }
+    }
+
+    /// Whose key the envelope of a new object was made with.
+    fn new_kind(&self) -> Option<&Kind> {
+        self.new.as_ref().map(Envelope::kind)
     }
 
     /// Whether it is new, and a rotation or a re-wrap began since it was made.
     pub(crate) fn is_overtaken(&self, door: &Door) -> bool {
-        let had = self.new.as_ref().and_then(Kind::key);
+        let had = self.new_kind().and_then(Kind::key);
         had.is_some_and(|had| had.era < door.ledger.view().keys.era)
     }
 
@@ -81,7 +90,7 @@ impl Lock {
 /// Says how an object is encrypted.
 pub(crate) fn with_lock(answer: Answer, lock: Option<&Lock>) -> Answer {
     // The context is told to whoever has just sent it.
-    let context = lock.and_then(|lock| lock.new.as_ref()?.context());
+    let context = lock.and_then(|lock| lock.new_kind()?.context());
     let answer = match context.filter(|context| !context.is_empty()) {
         Some(context) => answer.with(CONTEXT, context),
         None => answer,
@@ -94,10 +103,17 @@ pub(crate) fn with_lock(answer: Answer, lock: Option<&Lock>) -> Answer {
     }
 }
 
-fn random<const LEN: usize>() -> Result<Box<Zeroizing<[u8; LEN]>>, S3Error> {
-    let mut bytes = Box::new(Zeroizing::new([0; LEN]));
-    getrandom::fill(&mut bytes[..]).map_err(|_| ErrorCode::InternalError)?;
-    Ok(bytes)
+fn random<const LEN: usize>() -> Result<[u8; LEN], S3Error> {
+    let mut bytes = [0; LEN];
+    draw(&mut bytes).map(|()| bytes)
+}
+
+fn draw(bytes: &mut [u8]) -> Result<(), S3Error> {
+    getrandom::fill(bytes).map_err(|_| ErrorCode::InternalError.into())
+}
+
+fn halves(bytes: &[u8; 32]) -> Salts {
+    [0, 16].map(|from| std::array::from_fn(|at| bytes[from + at]))
 }
 
 /// Makes the key of a new object, if its client, its bucket or the operator want it encrypted, and puts its envelope into what
@@ -115,14 +131,15 @@ pub(crate) async fn new_lock(
         (None, None) => return Ok(None),
     };
     let context = properties.context(door.store.deployment(), bucket.id(), key);
-    let data_key = DataKey::new(random()?);
-    let envelope = Envelope::seal(kind, &outer, &context, &data_key, **random()?);
+    let mut drawn = Zeroizing::new([[0; 32]; 3]);
+    draw(drawn.as_flattened_mut())?;
+    let [data_key, salt, salts] = &*drawn;
+    let data_key = DataKey::new(data_key);
+    let envelope = Envelope::seal(kind, &outer, &context, &data_key, *salt);
     properties.envelope = Some(envelope.to_bytes());
-    let new = Some(envelope.kind().clone());
-    Ok(Some(Lock {
-        new,
-        ..Lock::new(data_key, envelope.kind(), customer)
-    }))
+    let mut lock = Lock::new(data_key, envelope.kind(), customer);
+    (lock.new, lock.salts) = (Some(envelope), Some(halves(salts)));
+    Ok(Some(lock))
 }
 
 /// Which key of the server's a new object is to have.
@@ -274,7 +291,7 @@ pub(crate) fn seal_sums<'s>(
         return Ok(());
     };
     for sum in sums {
-        sum.sum = lock.key.seal(&**random()?, &sum.sum);
+        sum.sum = lock.key.seal(&random()?, &sum.sum);
     }
     Ok(())
 }
@@ -341,9 +358,9 @@ struct With<'a> {
     of_sum: Salt,
     /// What came since the store asked last, if the entity tag is made of that.
     plain: Option<Vec<Bytes>>,
-    renewed: Option<Renewal>,
-    /// The envelope that the store got.
-    kept: Option<Vec<u8>>,
+    renewed: Option<Box<Renewal>>,
+    /// The envelope that the store got, if it is not the lock's.
+    kept: Option<Box<Envelope>>,
 }
 
 /// What an envelope is to be made of anew.
@@ -353,7 +370,7 @@ impl<'a, B: Body> Sealing<'a, B> {
     /// Of a body of `size` bytes that is an object or one of its parts; `summed` says whether its MD5 is checked in the end.
     pub(crate) fn new(
         door: &'a Door,
-        (at, lock): (At<'a>, Option<&'a Lock>),
+        (at, lock): (At<'a>, Option<&'a mut Lock>),
         body: B,
         (number, size): (u16, u64),
         summed: bool,
@@ -368,9 +385,11 @@ impl<'a, B: Body> Sealing<'a, B> {
                 with,
             });
         };
-        let mut salts = [Salt::default(); 2];
-        getrandom::fill(salts.as_flattened_mut()).map_err(|_| ErrorCode::InternalError)?;
-        let [salt, of_sum] = salts;
+        let [salt, of_sum] = match lock.salts.take() {
+            Some(salts) => salts,
+            None => halves(&random()?),
+        };
+        let lock = &*lock;
         let run = Run { number, size, salt };
         let with = With {
             sealing: seal::Sealing::new(&lock.key, &run),
@@ -401,17 +420,12 @@ impl<'a, B: Body> Sealing<'a, B> {
     /// was there, so the writer does its work. One that begins later meets it.
     pub(crate) async fn catch_up(&mut self, version: VersionId) -> Result<(), S3Error> {
         let (door, at) = (self.door, self.at);
-        let Some(With {
-            lock,
-            kept: Some(kept),
-            ..
-        }) = &mut self.with
-        else {
+        let Some(with) = self.with.as_ref().filter(|it| it.lock.is_overtaken(door)) else {
             return Ok(());
         };
-        match lock.is_overtaken(door) {
-            true => Box::pin(rewrap(door, at, version, kept, &lock.key)).await,
-            false => Ok(()),
+        match with.kept.as_deref().or(with.lock.new.as_ref()) {
+            Some(old) => Box::pin(rewrap(door, at, version, old, &with.lock.key)).await,
+            None => Ok(()),
         }
     }
 }
@@ -433,7 +447,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
                 }
             }
             let Some(piece) = self.body.next().await? else {
-                with.renewed = renewed(self.door, self.at.0, with.lock.new.as_ref()).await?;
+                with.renewed = renewed(self.door, self.at.0, with.lock.new_kind()).await?;
                 return Ok(None);
             };
             if let Some(md5) = &mut with.md5 {
@@ -476,12 +490,13 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
             (None, None) => [0; 16],
         };
         let mut properties = self.body.finish(of_plain)?;
-        if let Some((kind, outer, salt)) = with.renewed.take() {
+        if let Some(renewed) = with.renewed.take() {
+            let (kind, outer, salt) = *renewed;
             let context = properties.context(self.door.store.deployment(), self.at.0, self.at.1);
             let envelope = Envelope::seal(kind, &outer, &context, &with.lock.key, salt);
             properties.envelope = Some(envelope.to_bytes());
+            with.kept = Some(Box::new(envelope));
         }
-        with.kept.clone_from(&properties.envelope);
         for sum in &mut properties.checksums {
             sum.sum = with.lock.key.seal(&with.of_sum, &sum.sum);
             // Each has a salt of its own.
@@ -497,7 +512,7 @@ async fn renewed(
     door: &Door,
     bucket: BucketId,
     kind: Option<&Kind>,
-) -> Result<Option<Renewal>, S3Error> {
+) -> Result<Option<Box<Renewal>>, S3Error> {
     let Some(kind) = kind else {
         return Ok(None);
     };
@@ -508,7 +523,8 @@ async fn renewed(
     let found = Box::pin(door.keyring.bucket_key(bucket, Some(&had.master), era)).await;
     let (key, outer) = found.map_err(of_kms)?;
     let context = kind.context().map(str::to_owned);
-    Ok(Some((Kind::of_server(key, context), outer, **random()?)))
+    let kind = Kind::of_server(key, context);
+    Ok(Some(Box::new((kind, outer, random()?))))
 }
 
 /// Replaces the envelope that a version was committed with, if that is of an earlier era.
@@ -516,21 +532,21 @@ async fn rewrap(
     door: &Door,
     (bucket, key): At<'_>,
     version: VersionId,
-    old: &[u8],
+    old: &Envelope,
     data_key: &DataKey,
 ) -> Result<(), S3Error> {
     use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion, PreconditionFailed};
-    let old = Envelope::from_bytes(old).map_err(|SealError| ErrorCode::InternalError)?;
-    let Some((kind, outer, salt)) = renewed(door, bucket, Some(old.kind())).await? else {
+    let Some(renewed) = renewed(door, bucket, Some(old.kind())).await? else {
         return Ok(());
     };
+    let (kind, outer, salt) = *renewed;
     let store = &door.store;
     let found = store.find(bucket, key, Some(version)).await;
     let context = found.map(|found| found.properties.context(store.deployment(), bucket, key));
     let done = match context {
         Ok(context) => {
             let new = Envelope::seal(kind, &outer, &context, data_key, salt);
-            store.rewrap(bucket, key, version, &old, &new).await
+            store.rewrap(bucket, key, version, old, &new).await
         }
         Err(error) => Err(error),
     };

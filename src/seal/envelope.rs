@@ -80,12 +80,11 @@ impl Kind {
         }
     }
 
-    /// What follows the envelope's fixed part.
-    fn label(&self) -> Vec<u8> {
+    /// Appends what follows the envelope's fixed part.
+    fn put_label(&self, label: &mut Vec<u8>) {
         let Some(key) = self.key() else {
-            return Vec::new();
+            return;
         };
-        let mut label = Vec::with_capacity(128);
         label.extend(key.era.to_le_bytes());
         for field in [key.source.as_bytes(), key.master.as_bytes(), &key.wrapped] {
             let len =
@@ -94,7 +93,6 @@ impl Kind {
             label.extend(field);
         }
         label.extend(self.context().unwrap_or_default().as_bytes());
-        label
     }
 
     fn read(code: u8, label: &[u8]) -> Option<Self> {
@@ -207,15 +205,7 @@ impl Envelope {
 
     /// As `FORMAT.md` draws it.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let parts = [
-            &[FORMAT, self.kind.code()][..],
-            &self.salt,
-            &self.commitment,
-            &self.wrapped,
-            &self.tag,
-            &self.kind.label(),
-        ];
-        parts.concat()
+        self.around(&[&self.salt, &self.commitment, &self.wrapped, &self.tag])
     }
 
     /// Reads it.
@@ -236,13 +226,22 @@ impl Envelope {
     }
 
     fn aad(&self) -> Vec<u8> {
-        [&[FORMAT, self.kind.code()][..], &self.kind.label()].concat()
+        self.around(&[])
+    }
+
+    /// The first two bytes, these fields, and the label.
+    fn around(&self, fields: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(2 * LEN);
+        bytes.extend([FORMAT, self.kind.code()]);
+        fields.iter().for_each(|field| bytes.extend(*field));
+        self.kind.put_label(&mut bytes);
+        bytes
     }
 
     /// Used for this data key alone, as the salt is: so the nonce may always be the same, and there is no limit to how many
     /// envelopes one key from outside makes.
     fn cipher(&self, outer: &OuterKey, context: &Context) -> Cipher {
-        Cipher::new(&derive(&outer.0, &self.salt, &Purpose::Wrap(context.0)))
+        Cipher::derived(&outer.0, &self.salt, &Purpose::Wrap(context.0))
     }
 }
 
@@ -262,7 +261,7 @@ mod tests {
 
     #[test]
     fn an_envelope_opens_with_its_key_in_its_place() {
-        let key = DataKey::new(Box::new([3; 32].into()));
+        let key = DataKey::new(&[3; 32]);
         let (outer, at) = (OuterKey::new([1; 32]), context(1, "a", &[("b", "c")]));
         let envelope = Envelope::seal(Kind::Customer, &outer, &at, &key, [4; 32]);
         let again = Envelope::from_bytes(&envelope.to_bytes()).unwrap();
@@ -291,7 +290,7 @@ mod tests {
         };
         let named = Kind::of_server(wrapped.clone(), Some("{}".to_owned()));
         for kind in [Kind::Customer, Kind::Server(wrapped), named] {
-            let key = DataKey::new(Box::new([3; 32].into()));
+            let key = DataKey::new(&[3; 32]);
             let envelope = Envelope::seal(kind.clone(), &outer, &at, &key, [4; 32]);
             let bytes = envelope.to_bytes();
             assert_eq!(Envelope::from_bytes(&bytes).unwrap().kind(), &kind);

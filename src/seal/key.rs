@@ -41,30 +41,29 @@ pub(crate) enum Purpose<'a> {
 }
 
 impl Purpose<'_> {
-    fn info(&self) -> Vec<u8> {
-        match self {
-            Self::Wrap(context) => [&b"sarsen wrap v1"[..], context].concat(),
-            Self::Commit => b"sarsen commit v1".to_vec(),
+    /// HKDF of a key for this purpose. It leaves traces on the stack.
+    fn derive(&self, key: &[u8; 32], salt: &[u8], derived: &mut [u8; 32]) {
+        let info: &[&[u8]] = match self {
+            Self::Wrap(context) => &[b"sarsen wrap v1", context],
+            Self::Commit => &[b"sarsen commit v1"],
             Self::Run(number, size) => {
-                let (number, size) = (number.to_le_bytes(), size.to_le_bytes());
-                [&b"sarsen run v1"[..], &number, &size].concat()
+                &[b"sarsen run v1", &number.to_le_bytes(), &size.to_le_bytes()]
             }
-            Self::Short => b"sarsen short v1".to_vec(),
-            Self::Child(label) => [&b"sarsen child v1"[..], label].concat(),
-            Self::Fingerprint => b"sarsen fingerprint v1".to_vec(),
-            Self::Bind => b"sarsen bind v1".to_vec(),
-            Self::Veil => b"sarsen veil v1".to_vec(),
-            Self::Tweak => b"sarsen tweak v1".to_vec(),
-        }
+            Self::Short => &[b"sarsen short v1"],
+            Self::Child(label) => &[b"sarsen child v1", label],
+            Self::Fingerprint => &[b"sarsen fingerprint v1"],
+            Self::Bind => &[b"sarsen bind v1"],
+            Self::Veil => &[b"sarsen veil v1"],
+            Self::Tweak => &[b"sarsen tweak v1"],
+        };
+        let expanded = Hkdf::<Sha256>::new(Some(salt), key).expand_multi_info(info, derived);
+        expanded.expect("HKDF gives up to 8,160 bytes");
     }
 }
 
 pub(crate) fn derive(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Key {
     let mut derived = Key::default();
-    let expanded = without_trace(|| {
-        Hkdf::<Sha256>::new(Some(salt), key).expand(&purpose.info(), &mut derived[..])
-    });
-    expanded.expect("HKDF gives up to 8,160 bytes");
+    without_trace(|| purpose.derive(key, salt, &mut derived));
     derived
 }
 
@@ -89,7 +88,20 @@ pub struct Cipher {
 impl Cipher {
     /// Under this key.
     pub fn new(key: &[u8; 32]) -> Self {
-        let cipher = without_trace(|| UnboundKey::new(&AES_256_GCM, key));
+        without_trace(|| Self::under(key))
+    }
+
+    /// Under the key that is derived from this one.
+    pub(crate) fn derived(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Self {
+        without_trace(|| {
+            let mut derived = [0; 32];
+            purpose.derive(key, salt, &mut derived);
+            Self::under(&derived)
+        })
+    }
+
+    fn under(key: &[u8; 32]) -> Self {
+        let cipher = UnboundKey::new(&AES_256_GCM, key);
         Self {
             cipher: LessSafeKey::new(cipher.expect("the key has 32 bytes")),
             #[cfg(feature = "recorder")]
@@ -165,17 +177,15 @@ pub type Sealed = Vec<u8>;
 
 impl DataKey {
     /// From random bytes that are used for nothing else.
-    pub fn new(random: Key) -> Self {
-        Self(random)
+    pub fn new(random: &[u8; 32]) -> Self {
+        let mut key = Key::default();
+        key.copy_from_slice(random);
+        Self(key)
     }
 
     /// The cipher of a run of bytes.
     pub(crate) fn of_run(&self, run: &Run) -> Cipher {
-        Cipher::new(&derive(
-            &self.0,
-            &run.salt,
-            &Purpose::Run(run.number, run.size),
-        ))
+        Cipher::derived(&self.0, &run.salt, &Purpose::Run(run.number, run.size))
     }
 
     /// Encrypts something short, such as a checksum.
@@ -196,6 +206,6 @@ impl DataKey {
 
     /// Used for one text alone, as the salt is: so the nonce may always be the same.
     fn of_short(&self, salt: &Salt) -> Cipher {
-        Cipher::new(&derive(&self.0, salt, &Purpose::Short))
+        Cipher::derived(&self.0, salt, &Purpose::Short)
     }
 }

@@ -58,7 +58,7 @@ mod tests {
     #[should_panic(expected = "used twice")]
     fn a_salt_that_comes_again_is_caught() {
         watch_pairs();
-        let key = DataKey::new(Box::default());
+        let key = DataKey::new(&[0; 32]);
         key.seal(&[1; 16], b"one");
         key.seal(&[1; 16], b"other");
     }

@@ -46,7 +46,7 @@ impl Shelf {
     /// Its key derives from `root`: a stolen drive does not tell who did what.
     pub(crate) fn new(root: &[u8; 32], places: Places) -> Self {
         let key = blake3::derive_key("sarsen records that wait v1", root);
-        let key = DataKey::new(Box::new(Zeroizing::new(key)));
+        let key = DataKey::new(&Zeroizing::new(key));
         Self { places, key }
     }
 

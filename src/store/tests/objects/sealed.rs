@@ -35,7 +35,7 @@ impl Body for Sealed {
 
 fn envelope(data: u8, outer: u8) -> Envelope {
     let context = Properties::default().context(deployment(), bucket(), &key("k"));
-    let data = DataKey::new(Box::new([data; 32].into()));
+    let data = DataKey::new(&[data; 32]);
     Envelope::seal(
         Kind::Customer,
         &OuterKey::new([outer; 32]),

@@ -82,7 +82,7 @@ impl Client {
         if !self.world.plan.sealed {
             return Lock::default();
         }
-        let data_key = DataKey::new(Box::new(random::<32>().into()));
+        let data_key = DataKey::new(&random());
         let properties = Properties {
             envelope: Some(self.wrap(number, &data_key).to_bytes()),
             ..Properties::default()
