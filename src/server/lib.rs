@@ -31,6 +31,7 @@ mod keyring;
 mod layout;
 mod listen;
 mod machine;
+mod memory;
 mod metrics;
 mod offline;
 mod opening;
@@ -72,6 +73,7 @@ pub use config::{
 pub use form::{FormError, MissingKey, SecretError};
 pub use intent::IntentError;
 pub use listen::BindError;
+pub use memory::Wiping;
 pub use operator::AskError;
 pub use proxies::Proxies;
 pub use telemetry::Error as TelemetryError;

@@ -5,12 +5,10 @@ use std::ffi::OsString;
 use std::io::{Write, stderr, stdout};
 use std::process::ExitCode;
 
-use server::{ConfigError, ProcessEnvironment, read, run};
-use tikv_jemallocator::Jemalloc;
+use server::{ConfigError, ProcessEnvironment, Wiping, read, run};
 
-/// A request takes some hundred small pieces of memory, in whichever thread it is at the time.
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: Wiping = Wiping::ALLOCATOR;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = args_os().collect();

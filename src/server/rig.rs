@@ -15,7 +15,6 @@ use store::{
     Census, Complete, Delete, Depth, Expect, ListRequest, ListedUpload, NewUpload, Nobody, Part,
     Properties, Put, PutPart, Store, UploadsRequest, Versioning,
 };
-use tikv_jemallocator::Jemalloc;
 use types::{
     BucketId, ByteRange, Etag, NodeId, ObjectKey, Order, Slot, StartId, StorageClass, Timestamp,
 };
@@ -24,12 +23,13 @@ use upkeep::Follower;
 use crate::config::{Environment, load};
 use crate::form::{Formed, form_within};
 use crate::intent::{joining, seat_drives};
+use crate::memory::Wiping;
 use crate::rebuild::{activate, admit, store_seat};
 use crate::stored::open_store;
 
 /// As the binary has it.
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: Wiping = Wiping::ALLOCATOR;
 
 /// Drives of the server.
 pub(crate) const DRIVES: usize = 4;

@@ -1,10 +1,14 @@
-//! What all calls share: a checked name, retries and a deadline.
+//! What all calls share: a checked name, retries, a deadline, and a stack that is wiped.
 
+use std::future::poll_fn;
+use std::hint::black_box;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use seal::OuterKey;
 use tokio::time::{sleep, timeout};
+use zeroize::zeroize_stack;
 
 use super::{Api, Generated, KeyServer, Name, ServerConfig};
 use crate::Error;
@@ -15,6 +19,8 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const BACKOFF: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
 /// A change that got no answer may have happened all the same.
 const NO_RETRY: &[Duration] = &[];
+/// More than a call uses of a stack.
+const STACK_WIPED: usize = 64 << 10;
 
 /// Makes a [`KeyServer`] of an [`Api`].
 pub(super) struct Retrying {
@@ -72,9 +78,10 @@ impl KeyServer for Retrying {
     }
 }
 
-async fn call<T, F>(pauses: &[Duration], attempt: impl Fn() -> F) -> Result<T, Error>
+async fn call<T, F>(pauses: &[Duration], attempt: impl Fn() -> F + Sync) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Error>>,
+    T: Send,
+    F: Future<Output = Result<T, Error>> + Send,
 {
     let attempts = async {
         let (mut pauses, mut was_denied) = (pauses.iter(), false);
@@ -88,5 +95,12 @@ where
         }
     };
     let late = |_| Error::Unavailable(format!("no answer within {DEADLINE:?}"));
-    timeout(DEADLINE, attempts).await.map_err(late)?
+    // Keys are parsed, decoded and moved there. As `dyn`, lest that be done in this function's own part of it.
+    let mut attempts: Pin<&mut (dyn Future<Output = _> + Send)> = pin!(timeout(DEADLINE, attempts));
+    let wiping = poll_fn(|context| {
+        let polled = black_box(&mut attempts).as_mut().poll(context);
+        zeroize_stack::<STACK_WIPED>();
+        polled
+    });
+    wiping.await.map_err(late)?
 }

@@ -1,4 +1,5 @@
-//! HTTP to a key server: pooled connections, failover, and bounds on time and size. Redirects are not followed.
+//! HTTP to a key server: failover, and bounds on time and size. Redirects are not followed. Each request has a connection of its
+//! own: one that stayed open would keep the last key in its buffers.
 
 use std::error::Error as StdError;
 use std::iter::successors;
@@ -10,7 +11,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
@@ -21,9 +22,6 @@ use crate::Error;
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Leaves time for another endpoint before the deadline of the call.
 const RESPONSE_WAIT: Duration = Duration::from_secs(3);
-/// Shorter than load balancers keep idle connections.
-const IDLE_WAIT: Duration = Duration::from_secs(30);
-const IDLE_CONNECTIONS_MAX: usize = 16;
 const RESPONSE_LEN_MAX: usize = 4 << 20;
 
 type Failure = Box<dyn StdError + Send + Sync>;
@@ -43,9 +41,7 @@ impl Transport {
         tcp.set_connect_timeout(Some(CONNECT_WAIT));
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
         let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_WAIT)
-            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+            .pool_max_idle_per_host(0)
             .build(connector.https_or_http().enable_http1().wrap_connector(tcp));
         Self {
             client,

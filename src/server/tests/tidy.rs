@@ -26,9 +26,10 @@ const PURE_RANK_MAX: usize = 1;
 const FILE_LINES_MAX: usize = 600;
 const TRAIT_METHODS_MAX: usize = 12;
 /// The files that may hold `unsafe`, each with its reasons inside.
-const UNSAFE_FILES: [&str; 3] = [
+const UNSAFE_FILES: [&str; 4] = [
     "src/erasure/kernel/x86.rs",
     "src/erasure/md5/x86.rs",
+    "src/server/memory.rs",
     "src/upkeep/tests/sim/entropy.rs",
 ];
 /// The files that may hold what belongs to a thread: for tests alone.
