@@ -366,20 +366,28 @@ impl Ledger {
         }
     }
 
-    /// The addresses of the nodes, living or not, that do not say soon that their view holds all that this one's does.
+    /// The other nodes that have begun and not left, living or not, with their addresses.
+    pub fn others(&self) -> Vec<(u64, String)> {
+        let nodes = self
+            .nodes
+            .iter()
+            .map(|(node, it)| (*node, it.address.clone()));
+        let counts = |node| node != self.node && !self.left.contains(&node) && self.has_begun(node);
+        nodes.filter(|(node, _)| counts(*node)).collect()
+    }
+
+    /// The addresses of those that do not say soon that their view holds all that this one's does.
     pub fn lagging(&self) -> BoxFuture<'_, Vec<String>> {
         // The view shows an entry a moment before that counts as applied; the log has it before both.
         let index = self.log.last().map_or(0, |last| last.index);
         let index = index.max(*self.changes().borrow());
         let mut asked = Vec::new();
-        for (&node, config) in &self.nodes {
-            if node != self.node && !self.left.contains(&node) && self.has_begun(node) {
-                let (link, address) = (self.link(node), config.address.clone());
-                asked.push(async move {
-                    let reply = link.ask(&Request::Reach(index), OTHERS_WAIT).await;
-                    (!matches!(reply, Ok(Reply::Reach))).then_some(address)
-                });
-            }
+        for (node, address) in self.others() {
+            let link = self.link(node);
+            asked.push(async move {
+                let reply = link.ask(&Request::Reach(index), OTHERS_WAIT).await;
+                (!matches!(reply, Ok(Reply::Reach))).then_some(address)
+            });
         }
         Box::pin(async move {
             let answers = join_all(asked).await;

@@ -15,13 +15,12 @@ use members::DriveFact;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use s3::Quotas;
 use s3wire::Domains;
-use store::Store;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use upkeep::{Pace, Paces, Rewrapper, Upkeep};
+use upkeep::{Pace, Paces, Upkeep};
 
 use crate::administration::Administration;
 use crate::around::Around;
@@ -39,7 +38,7 @@ use crate::homes;
 use crate::intent::IntentError;
 use crate::inventory::{self, Inventory};
 use crate::journal::Journal;
-use crate::keyring::{forbid_core_dumps, keyring};
+use crate::keyring::{forbid_core_dumps, keep_keys};
 use crate::listen::{BindError, Door, Entrance, bind};
 use crate::metrics::Metrics;
 use crate::opening::Opening;
@@ -396,6 +395,7 @@ impl Chores {
             ties,
             ..
         } = begun;
+        let colleagues = ties.as_ref().map(Colleagues::of);
         let around = Around::new(ties.as_ref(), &metrics.demand);
         let upkeep = Upkeep::start_in(Arc::clone(store), paces.clone(), around);
         tokio::spawn(rebuild::watch(
@@ -403,7 +403,7 @@ impl Chores {
             Arc::clone(ledger),
             Arc::clone(store),
             Arc::clone(upkeep.stats()),
-            ties.as_ref().map(Colleagues::of),
+            colleagues.clone(),
             upkeep.sound(),
         ));
         let mut ushers = reseat::attend(&Arc::new(Usher {
@@ -427,15 +427,11 @@ impl Chores {
         let (formed, ledger, store) = (Arc::clone(formed), Arc::clone(ledger), Arc::clone(store));
         let (tell, inventory) = watch::channel(Inventory::default());
         let (counted, counts) = (Arc::clone(&store), Arc::clone(&ledger));
-        if let Some(colleagues) = ties.as_ref().map(Colleagues::of) {
-            ushers.spawn(inventory::hear(
-                Arc::clone(&counts),
-                colleagues,
-                tell.clone(),
-            ));
+        if let Some(others) = colleagues.clone() {
+            ushers.spawn(inventory::hear(Arc::clone(&counts), others, tell.clone()));
         }
         ushers.spawn(inventory::keep(counts, counted, paces.clone(), tell));
-        let keyring = keep_keys(config, (&ledger, &store), paces, &mut ushers);
+        let keyring = keep_keys(config, (&ledger, &store, colleagues), paces, &mut ushers);
         let used = keyring.used();
         ushers.spawn(keep_notes(Arc::clone(&formed), Arc::clone(&ledger), used));
         ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));
@@ -466,29 +462,6 @@ impl Chores {
         last_notes(&begun.formed, &begun.ledger, used).await;
         self.upkeep.stop().await;
     }
-}
-
-/// The keys of objects, with what watches their source and does their jobs.
-fn keep_keys(
-    config: &Config,
-    (ledger, store): (&Arc<Ledger>, &Arc<Store>),
-    paces: &Paces,
-    tasks: &mut JoinSet<()>,
-) -> Arc<Keyring> {
-    let keyring = Arc::new(keyring(config, store.deployment(), ledger));
-    tasks.spawn(Arc::clone(&keyring).watch());
-    let rewrapper = Rewrapper {
-        ledger: Arc::clone(ledger),
-        store: Arc::clone(store),
-        keyring: Arc::clone(&keyring),
-        paces: paces.clone(),
-        clock_ms: cluster::clock_ms,
-    };
-    tasks.spawn(rewrapper.run());
-    let authorities = config.webhooks.authorities.clone();
-    let tls = move || tls::client_config(&authorities);
-    tasks.spawn(admin::tell_of_jobs(Arc::clone(ledger), tls));
-    keyring
 }
 
 /// Leaves the other nodes, stops the ledger and writes out what only the drives' logs hold.

@@ -1,19 +1,61 @@
 //! The key sources of this node, and among them the one that every deployment has.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use kms::{BUILT_IN, BUILT_IN_KEY, Error, Generated, KeyServer, Keyring};
 use ledger::{Command, KeysChange, Ledger, ProposeError, Refusal};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use seal::OuterKey;
-use types::DeploymentId;
+use store::Store;
+use tokio::task::JoinSet;
+use types::{DeploymentId, NodeId};
+use upkeep::{Paces, Rewrapper};
 
+use crate::colleagues::Colleagues;
 use crate::config::Config;
 use crate::key_servers::key_servers;
+use crate::operator::Request;
+use crate::{cluster, tls};
+
+/// How long a re-wrap waits for a node to say which keys it has.
+const SETUP_WITHIN: Duration = Duration::from_secs(2);
+
+/// The keys of objects, with what watches their source and does their jobs.
+pub(crate) fn keep_keys(
+    config: &Config,
+    (ledger, store, colleagues): (&Arc<Ledger>, &Arc<Store>, Option<Colleagues>),
+    paces: &Paces,
+    tasks: &mut JoinSet<()>,
+) -> Arc<Keyring> {
+    let keyring = Arc::new(keyring(config, store.deployment(), ledger));
+    tasks.spawn(Arc::clone(&keyring).watch());
+    let rewrapper = Rewrapper {
+        ledger: Arc::clone(ledger),
+        store: Arc::clone(store),
+        keyring: Arc::clone(&keyring),
+        setup_of: Box::new(move |node| {
+            let (colleagues, node) = (colleagues.clone(), NodeId::new(node));
+            Box::pin(async move {
+                let answer = colleagues?
+                    .ask_within(node, &Request::KeySetup, SETUP_WITHIN)
+                    .await;
+                String::from_utf8(answer.ok()?).ok()
+            })
+        }),
+        paces: paces.clone(),
+        clock_ms: cluster::clock_ms,
+    };
+    tasks.spawn(rewrapper.run());
+    let authorities = config.webhooks.authorities.clone();
+    let tls = move || tls::client_config(&authorities);
+    tasks.spawn(admin::tell_of_jobs(Arc::clone(ledger), tls));
+    keyring
+}
 
 /// All sources that are configured open what they made; one of them makes the keys of new objects.
-pub(crate) fn keyring(config: &Config, deployment: DeploymentId, ledger: &Arc<Ledger>) -> Keyring {
+fn keyring(config: &Config, deployment: DeploymentId, ledger: &Arc<Ledger>) -> Keyring {
     let keys = &config.keys;
     let mut others = key_servers(config);
     others.push(Box::new(keys.fixed()));

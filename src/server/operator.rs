@@ -55,6 +55,8 @@ pub(crate) enum Request {
     Sessions(String, Option<String>),
     /// To have a part in measuring how fast something is.
     Race(Leg),
+    /// Under which master keys this node writes.
+    KeySetup,
 }
 
 /// Why a node did not do what it was asked.
@@ -200,6 +202,7 @@ impl Clerk {
             Request::Profile(watch) => json(&self.node.profiler.watch(watch).await?),
             Request::Sessions(after, only) => json(&self.node.sessions(&after, only.as_deref())),
             Request::Race(leg) => speed::run(&self.node, leg).await,
+            Request::KeySetup => Ok(self.node.keyring.source().setup().into_bytes()),
             Request::State => json(&self.node.state()),
             Request::Busy => json(&self.node.busy()),
         }

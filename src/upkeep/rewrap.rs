@@ -5,13 +5,15 @@
 //!
 //! No acknowledged write is missed. The walk begins when every node knows of the job, and writers look at the era after their
 //! commit (`s3/sealing`): one that sees the old era has committed before the walk, and one that sees the new era follows by itself.
+//! That takes the same keys on all nodes: each says which it has, before the walk and after it.
 
 mod target;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::{StreamExt, stream};
 use kms::Keyring;
 use ledger::{Command, Job, JobState, KeysChange, Ledger, Progress, ProposeError};
@@ -40,6 +42,8 @@ pub struct Rewrapper {
     pub store: Arc<Store>,
     /// Old keys and new ones.
     pub keyring: Arc<Keyring>,
+    /// Asks another node for the [`setup`](kms::KeyServer::setup) of its source of keys.
+    pub setup_of: Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>,
     /// How fast: as a recount.
     pub paces: Paces,
     /// The time in milliseconds, for people.
@@ -94,6 +98,16 @@ impl Outcome {
     }
 }
 
+/// Names a node that writes under other keys than the job was begun with.
+fn odd_one(job: &Job, setups: &[(String, Option<String>)]) -> Option<String> {
+    setups.iter().find_map(|(node, setup)| {
+        let (wanted, other) = (&job.setup, setup.as_ref().filter(|it| **it != job.setup)?);
+        Some(format!(
+            "it was begun with the keys {wanted}, and {node} has {other}"
+        ))
+    })
+}
+
 impl Rewrapper {
     /// Never returns.
     pub fn run(self) -> BoxFuture<'static, ()> {
@@ -120,24 +134,13 @@ impl Rewrapper {
             source: self.keyring.source(),
         };
         let (mut progress, mut noted) = (job.progress.clone(), Instant::now());
-        let (wanted, here) = (&job.setup, aim.source.setup());
-        if *wanted != here {
-            progress.error = Some(format!(
-                "it was begun with the keys {wanted}, and a node has {here}"
-            ));
-            (progress.failed, progress.state) = (progress.failed + 1, JobState::Done);
-            return self.note(id, progress).await;
-        }
-        if progress.after.is_none() {
-            let lagging = self.ledger.lagging().await;
-            let lagging = (!lagging.is_empty()).then(|| Error::Lagging(lagging.join(", ")));
-            progress.error = lagging.as_ref().map(Error::to_string);
-            if let Some(lagging) = lagging {
-                if progress.error != job.progress.error {
-                    self.note(id, progress).await?;
-                }
-                return Err(lagging);
-            }
+        let here = [("the leader".to_owned(), Some(aim.source.setup()))];
+        let odd = match odd_one(job, &here) {
+            None if progress.after.is_none() => self.hear_all(id, job, &mut progress).await?,
+            odd => odd,
+        };
+        if odd.is_some() {
+            return self.end(id, progress, odd).await;
         }
         let (first, last_key) = progress.after.clone().unwrap_or_default();
         for (name, bucket) in state.buckets.range(first.clone()..) {
@@ -164,6 +167,47 @@ impl Rewrapper {
                 pause(began, self.paces.now().recount_duty).await;
             }
         }
+        let odd = self.hear_all(id, job, &mut progress).await?;
+        self.end(id, progress, odd).await
+    }
+
+    /// Fails unless all other nodes know of the job, and say which keys they have. Names one that has the wrong ones.
+    async fn hear_all(
+        &self,
+        id: u64,
+        job: &Job,
+        progress: &mut Progress,
+    ) -> Result<Option<String>, Error> {
+        let others = self.ledger.others().into_iter();
+        let asked = others.map(async |(node, address)| (address, (self.setup_of)(node).await));
+        let (setups, lagging) = join(join_all(asked), self.ledger.lagging()).await;
+        let odd = odd_one(job, &setups);
+        let silent = setups.into_iter().filter(|(_, setup)| setup.is_none());
+        let lagging: BTreeSet<String> = silent.map(|(address, _)| address).chain(lagging).collect();
+        // One that names an object says more.
+        let is_untold = progress.failed == 0;
+        if odd.is_some() || lagging.is_empty() {
+            progress.error.take_if(|_| is_untold);
+            return Ok(odd);
+        }
+        let lagging = Error::Lagging(Vec::from_iter(lagging).join(", "));
+        if is_untold {
+            progress.error = Some(lagging.to_string());
+        }
+        if (&progress.error, &progress.after) != (&job.progress.error, &job.progress.after) {
+            self.note(id, progress.clone()).await?;
+        }
+        Err(lagging)
+    }
+
+    async fn end(
+        &self,
+        id: u64,
+        mut progress: Progress,
+        error: Option<String>,
+    ) -> Result<(), Error> {
+        progress.failed += u64::from(error.is_some());
+        progress.error = error.or(progress.error);
         tracing::info!(
             job = id,
             progress.rewrapped,
