@@ -112,6 +112,10 @@ impl KeyOp {
                 Ok(done())
             }
             What::Rotate => {
+                // The permit is for the name as it was given.
+                let proper = source.proper_name(key).await.map_err(of_kms)?;
+                call.asker
+                    .may(&call.state, Action::RotateKey, Resource::Key(proper))?;
                 source.rotate(key).await.map_err(of_kms)?;
                 call.propose(Command::Keys(KeysChange::Rotated(key.to_owned())))
                     .await?;

@@ -39,6 +39,8 @@ pub struct Keyring {
     /// For new objects, by bucket, master key and era.
     current: Cache<(BucketId, String, u64), WrappedKey>,
     opened: Cache<(BucketId, WrappedKey), OuterKey>,
+    /// By source, and by the name that was given.
+    proper_names: Cache<(String, String), String>,
     health: Mutex<Health>,
     used: watch::Sender<Used>,
 }
@@ -76,6 +78,7 @@ impl Keyring {
             expiry,
             current: Cache::new(BUCKET_KEY_LIFE),
             opened: Cache::new(expiry),
+            proper_names: Cache::new(expiry),
             health: Mutex::default(),
             used: watch::Sender::default(),
         }
@@ -124,13 +127,25 @@ impl Keyring {
     /// A bucket key, from the source that made it and from no other.
     pub async fn open(&self, bucket: BucketId, key: &WrappedKey) -> Result<OuterKey, Error> {
         let decrypt = async {
-            let mut sources = self.others.iter().chain([&self.active]);
-            let source = sources.find(|source| source.kind() == key.source);
-            let source = source.ok_or_else(|| Error::NoSuchKey(key.master_path()))?;
+            let source = self.source_of(&key.source, &key.master)?;
             let context = self.context(bucket);
             self.count(source.decrypt(&key.master, &key.wrapped, &context).await)
         };
         self.opened.get(&(bucket, key.clone()), decrypt).await
+    }
+
+    /// What policies call a master key of a source of this kind.
+    pub async fn proper_name(&self, kind: &str, master: &str) -> Result<String, Error> {
+        let ask = async { self.source_of(kind, master)?.proper_name(master).await };
+        self.proper_names
+            .get(&(kind.to_owned(), master.to_owned()), ask)
+            .await
+    }
+
+    fn source_of(&self, kind: &str, master: &str) -> Result<&dyn KeyServer, Error> {
+        let mut sources = self.others.iter().chain([&self.active]);
+        let source = sources.find(|source| source.kind() == kind);
+        Ok(&**source.ok_or_else(|| Error::NoSuchKey(format!("{kind}/{master}")))?)
     }
 
     /// Has the source make a key under this master key and open it again, past all caches.
@@ -159,6 +174,7 @@ impl Keyring {
             sleep(self.expiry.min(PROBE_EVERY)).await;
             self.current.sweep();
             self.opened.sweep();
+            self.proper_names.sweep();
         }
     }
 

@@ -53,6 +53,11 @@ pub trait KeyServer: Send + Sync {
         format!("{}/{}", self.kind(), self.default_key())
     }
 
+    /// The one name by which policies know a master key, if there are several ways to name it.
+    async fn proper_name(&self, name: &str) -> Result<String, Error> {
+        Ok(name.to_owned())
+    }
+
     /// Makes a key under the newest version of master key `name`, bound to `context`. Never creates the master key.
     async fn generate(&self, name: &str, context: &[u8]) -> Result<Generated, Error>;
 
@@ -75,6 +80,10 @@ trait Api: Send + Sync {
     /// Whether the vendor allows this character inside of a key's name.
     fn allows(&self, character: char) -> bool {
         name::is_plain(character)
+    }
+
+    async fn proper_name(&self, name: Name<'_>) -> Result<String, Error> {
+        Ok(name.to_string())
     }
 
     async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error>;

@@ -161,16 +161,28 @@ pub(crate) async fn bucket_key(
         Encryption::Named { key, context } => (key, Some(context)),
     };
     if context.is_some() {
-        let default = door.keyring.source().default_key();
-        call.may_use_key(
-            Action::GenerateDataKey,
-            master.as_deref().unwrap_or(default),
-        )?;
+        let source = door.keyring.source();
+        let key = (
+            source.kind(),
+            master.as_deref().unwrap_or(source.default_key()),
+        );
+        may_use(door, call, Action::GenerateDataKey, key).await?;
     }
     let era = door.ledger.view().keys.era;
     let found = door.keyring.bucket_key(bucket, master.as_deref(), era);
     let (wrapped, key) = found.await.map_err(of_kms)?;
     Ok((Kind::of_server(wrapped, context), key))
+}
+
+/// Whether whoever asks may use a master key of a source, however they spell it.
+async fn may_use(
+    door: &Door,
+    call: &Call,
+    action: Action,
+    (source, master): (&str, &str),
+) -> Result<(), S3Error> {
+    let name = Box::pin(door.keyring.proper_name(source, master)).await;
+    call.may_use_key(action, &name.map_err(of_kms)?)
 }
 
 /// The key that opens an envelope. The client must have brought it if it is the client's, and nothing if it is not.
@@ -227,7 +239,7 @@ pub(crate) async fn lock_of(
     let envelope = Envelope::from_bytes(envelope).map_err(|SealError| ErrorCode::InternalError)?;
     let kind = envelope.kind();
     if let Kind::Named { key, .. } = kind {
-        call.may_use_key(action, &key.master)?;
+        may_use(door, call, action, (&key.source, &key.master)).await?;
     }
     let outer = outer(door, at.0, kind, customer).await?;
     let context = properties.context(door.store.deployment(), at.0, at.1);

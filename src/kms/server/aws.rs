@@ -53,6 +53,15 @@ impl Aws {
     }
 
     async fn send(&self, action: &str, body: Value) -> Result<Response, Error> {
+        let response = self.exchange(action, body).await?;
+        match exception(&response) {
+            "AccessDenied" => Err(Error::Denied(response.summary())),
+            _ => Ok(response),
+        }
+    }
+
+    /// Any answer but one that refuses the credentials themselves.
+    async fn exchange(&self, action: &str, body: Value) -> Result<Response, Error> {
         let login = self.config.login.credentials(&self.transport);
         let credentials = self.session.token(login).await?;
         let request = Request::post("/")
@@ -69,7 +78,6 @@ impl Aws {
                 self.session.forget(&credentials).await;
                 Err(Error::Denied(response.summary()))
             }
-            "AccessDenied" => Err(Error::Denied(response.summary())),
             _ => Ok(response),
         }
     }

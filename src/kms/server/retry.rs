@@ -49,6 +49,11 @@ impl KeyServer for Retrying {
         &self.config.default_key
     }
 
+    async fn proper_name(&self, name: &str) -> Result<String, Error> {
+        let name = self.name(name)?;
+        call(BACKOFF, || self.api.proper_name(name)).await
+    }
+
     async fn generate(&self, name: &str, context: &[u8]) -> Result<Generated, Error> {
         let name = self.name(name)?;
         call(BACKOFF, || self.api.generate(name, context)).await

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use seal::OuterKey;
 use serde_json::{Value, json};
 
-use super::{Aws, AwsConfig};
+use super::{Aws, AwsConfig, exception};
 use crate::Error;
-use crate::server::message::base64;
+use crate::server::message::{Response, base64, last_segment};
 use crate::server::name::is_plain;
 use crate::server::session::Session;
 use crate::server::transport::Transport;
@@ -38,6 +38,23 @@ impl Api for AwsKms {
     /// Names travel in bodies here, not in URLs.
     fn allows(&self, character: char) -> bool {
         is_plain(character) || matches!(character, ':' | '/')
+    }
+
+    /// An alias without all before it; for a key's id or ARN its first alias, or else the id. So it is, too, for a key whose
+    /// aliases this account may not list.
+    async fn proper_name(&self, name: Name<'_>) -> Result<String, Error> {
+        let id = key_id(name.as_str());
+        if let Some((_, alias)) = id.split_once("alias/") {
+            return Ok(alias.to_owned());
+        }
+        // A key has 50 at most.
+        let body = json!({ "KeyId": id, "Limit": 100 });
+        let page = self.0.exchange("ListAliases", body).await?;
+        let page = match exception(&page) {
+            "AccessDenied" | "NotFound" | "InvalidArn" => page,
+            _ => page.ok()?,
+        };
+        Ok(aliases(&page).min().unwrap_or(last_segment(&id)).to_owned())
     }
 
     async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error> {
@@ -98,19 +115,20 @@ impl Api for AwsKms {
         let (mut names, mut body) = (Vec::new(), json!({ "Limit": 100 }));
         loop {
             let page = self.0.send("ListAliases", body).await?.ok()?;
-            let aliases = page.each("/Aliases", "/AliasName");
-            let found = aliases.filter_map(|alias| alias.strip_prefix("alias/"));
-            names.extend(
-                found
-                    .filter(|name| !name.starts_with("aws/"))
-                    .map(str::to_owned),
-            );
+            let ours = aliases(&page).filter(|name| !name.starts_with("aws/"));
+            names.extend(ours.map(str::to_owned));
             match page.optional("/NextMarker") {
                 Some(marker) => body = json!({ "Limit": 100, "Marker": marker }),
                 None => return Ok(names),
             }
         }
     }
+}
+
+/// The names on a page of aliases.
+fn aliases(page: &Response) -> impl Iterator<Item = &str> {
+    let aliases = page.each("/Aliases", "/AliasName");
+    aliases.filter_map(|alias| alias.strip_prefix("alias/"))
 }
 
 /// A name is an alias, unless it is a key's id or an ARN, from which S3 may have cut `arn:aws:kms:`.
