@@ -343,8 +343,14 @@ async fn a_copy_that_was_cut_off_does_not_show_after_its_slot_turned_back() {
     let written = try_put(&shore.store(3, &back), "k", &put_of(6), b"second").await;
     away.iter().for_each(|twin| twin.mend(Fault::Offline));
     let store = shore.store(4, &back);
-    relocate(&store, "k").await;
     let acknowledged = if written.is_ok() { "second" } else { "first" };
+    // Before a mover clears up, and so that any two of the drives that are left show the copy.
+    let lacks = |twin: &&Twin| !away.iter().any(|it| std::ptr::eq(*it, *twin));
+    let without = shore.old.twins.iter().find(lacks).unwrap();
+    without.fail(Fault::Offline);
+    assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+    without.mend(Fault::Offline);
+    relocate(&store, "k").await;
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
 }
 
