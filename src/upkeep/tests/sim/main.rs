@@ -42,6 +42,14 @@ const WORLDS: u64 = 500;
 const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
 const WORLDS_MAX: u64 = 10_000;
+/// `docs/soak.md` says what each of them found.
+const ONCE_WRONG: [u64; 5] = [
+    134_154_788_678_073,
+    3_746_309_295_346,
+    23_418_312_994_780,
+    7_000_022_185,
+    45_953_495_280_189,
+];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
 /// `SARSEN_SIM_SAY=1` the rooms say what they do.
@@ -186,6 +194,13 @@ fn worlds_come_to_a_good_end() {
     assert!(found.is_empty(), "{} worlds went wrong", found.len());
 }
 
+#[test]
+fn worlds_that_once_went_wrong_end_well() {
+    for seed in ONCE_WRONG {
+        play(&Plan::new(seed)).unwrap_or_else(|wrong| panic!("SARSEN_SIM_SEED={seed}: {wrong}"));
+    }
+}
+
 /// Each way to lose goes wrong in the world that is noted for it. After a change of what worlds are made of
 /// another one may be the first: then that is told, to be noted.
 #[test]
@@ -197,6 +212,9 @@ fn every_mutant_is_caught_again() {
         let found = found
             .first()
             .unwrap_or_else(|| panic!("{mutant:?} is not caught any more"));
+        // Else any world that goes wrong by itself would do.
+        let without = play(&Plan::new(found.plan.seed));
+        assert!(without.is_ok(), "{mutant:?}: {without:?}");
         if found.plan.seed != *noted {
             println!(
                 "{mutant:?} is caught by {}, and no more by {noted}",
