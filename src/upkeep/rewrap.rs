@@ -220,14 +220,13 @@ impl Rewrapper {
 
     /// Whether a job is still to be done, and here.
     fn is_mine(&self, id: u64) -> bool {
-        self.ledger.leads()
-            && self
-                .ledger
-                .view()
-                .keys
-                .jobs
-                .get(&id)
-                .is_some_and(Job::is_running)
+        self.ledger.leads() && self.is_running(id)
+    }
+
+    /// Once it is not, it never is again.
+    fn is_running(&self, id: u64) -> bool {
+        let state = self.ledger.view();
+        state.keys.jobs.get(&id).is_some_and(Job::is_running)
     }
 
     async fn note(&self, id: u64, mut progress: Progress) -> Result<(), Error> {
@@ -277,7 +276,7 @@ impl Rewrapper {
         };
         let mut outcome = Outcome::default();
         let mut has_waited = false;
-        loop {
+        while self.is_running(aim.id) {
             let done = self.rewrap(aim, (bucket, key, subject), &mut outcome).await;
             outcome.error = done.err();
             match outcome.error {
@@ -296,9 +295,10 @@ impl Rewrapper {
                     }
                     sleep(LOOK_EVERY).await;
                 }
-                _ => return outcome,
+                _ => break,
             }
         }
+        outcome
     }
 
     async fn rewrap(
