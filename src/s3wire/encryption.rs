@@ -149,7 +149,8 @@ pub fn key_arn(name: &str) -> String {
     format!("{KEY_ARN}{name}")
 }
 
-fn check_context(context: &str) -> Result<(), S3Error> {
+/// An encryption context is a JSON object of strings, in base64.
+pub fn check_context(context: &str) -> Result<(), S3Error> {
     let decoded = BASE64_STANDARD.decode(context).ok();
     let pairs = decoded.and_then(|json| serde_json::from_slice(&json).ok());
     let _: BTreeMap<String, String> = pairs.ok_or_else(|| {

@@ -40,7 +40,8 @@ pub use condition::{EtagMatch, ReadConditions, WriteConditions};
 pub use copy::{CopyRange, CopySource, Directive};
 pub use customer::{CustomerKey, CustomerKeys};
 pub use encryption::{
-    BucketEncryption, Encryption, encryption_configuration, key_arn, key_name, parse_encryption,
+    BucketEncryption, Encryption, check_context, encryption_configuration, key_arn, key_name,
+    parse_encryption,
 };
 pub use error::{ErrorCode, S3Error};
 pub use form::{Form, FormFile};

@@ -113,6 +113,13 @@ pub(super) fn read(document: &[u8], now: Timestamp) -> Result<Batch, S3Error> {
         "sse-kms" => Encryption::Named(master(job.encryption.key)),
         _ => return Err(wrong("the type of encryption is sse-s3 or sse-kms")),
     };
+    let context = filled(job.encryption.context);
+    if context
+        .as_deref()
+        .is_some_and(|it| s3wire::check_context(it).is_err())
+    {
+        return Err(wrong("the context is a JSON object of strings, in base64"));
+    }
     let filter = flags.filter.unwrap_or_default();
     let ago = |text: &str| {
         let age_ms = u64::try_from(duration(text)?.as_millis()).ok()?;
@@ -138,7 +145,7 @@ pub(super) fn read(document: &[u8], now: Timestamp) -> Result<Batch, S3Error> {
         bucket: job.bucket,
         prefix: job.prefix.unwrap_or_default(),
         encryption,
-        context: job.encryption.context.unwrap_or_default(),
+        context: context.unwrap_or_default(),
         written_ms: from..until,
         tags: tags.map(|Pair { key, value }| (key, value)).collect(),
         metadata: filter.metadata.into_iter().flatten().map(header).collect(),
