@@ -1,6 +1,5 @@
 """Uploads from forms, as boto3 and MinIO's library sign them: what the policy allows is stored exactly, and nothing else."""
 
-import base64
 import hashlib
 import json
 import re
@@ -12,7 +11,7 @@ from minio.datatypes import PostPolicy
 
 from admin_checks import SECRET, new_user
 from harness import KIB, MIB, PASSWORD, REGION, USER, body, check, equal, refused
-from sse_checks import KEY, connect, customer, md5_tag, started
+from sse_checks import INSECURE, KEY, connect, customer, customer_headers, md5_tag, started
 from sts_checks import assume
 
 
@@ -84,9 +83,7 @@ def forms_store_their_file_and_answer_as_they_ask(server):
 
 @check
 def forms_and_links_are_encrypted_in_every_way():
-    sse = "x-amz-server-side-encryption"
-    own = {f"{sse}-customer-algorithm": "AES256", f"{sse}-customer-key": base64.b64encode(KEY).decode(),
-           f"{sse}-customer-key-md5": base64.b64encode(hashlib.md5(KEY).digest()).decode()}
+    sse, own = "x-amz-server-side-encryption", customer_headers(KEY)
     with started() as server:
         s3, http = connect(server), urllib3.PoolManager(cert_reqs="CERT_NONE")
         s3.create_bucket(Bucket="sealed")
@@ -100,3 +97,11 @@ def forms_and_links_are_encrypted_in_every_way():
                 got = http.request("GET", link, headers=own if fields is own else {})
                 equal((got.data.decode(), got.headers.get(sse)), (key, None if fields is own else fields.get(sse, "AES256")))
         refused("InvalidRequest", s3.get_object, Bucket="sealed", Key="form")
+
+
+@check
+def keys_in_forms_are_refused_without_tls(server):
+    s3, bucket = server.client(signature_version="s3v4"), server.bucket()
+    code, answer = post(signed(s3, bucket, "k", customer_headers(KEY)))
+    equal((answer.status, code, INSECURE in answer.data), (400, "InvalidRequest", True), answer.data)
+    refused("404", s3.head_object, Bucket=bucket, Key="k")

@@ -197,6 +197,8 @@ class Azure(StandIn):
 class Kes(StandIn):
     """min.io/docs/kes/concepts/server-api. An identity is the SHA-256 of the public key in the client's certificate."""
 
+    lists_names = False
+
     def __init__(self, home):
         super().__init__("https")
         key = Ed25519PrivateKey.generate()
@@ -225,8 +227,10 @@ class Kes(StandIn):
     def answer(self, request):
         if self.identity(request.connection.get_peer_certificate(as_cryptography=True)) not in self.identities:
             return 403, {"message": "not authorized: insufficient permissions"}
-        # List Keys: a line of JSON for each, with its name.
+        # List Keys: a line of JSON for each, with its name; newer servers have one list of names.
         if request.line == "GET /v1/key/list/*":
+            if self.lists_names:
+                return 200, {"names": list(self.keys)}
             return 200, "".join(json.dumps({"name": name}) + "\n" for name in self.keys)
         verb, name = re.fullmatch(r"POST /v1/key/(create|generate|decrypt)/([\w-]+)", request.line).groups()
         if verb == "create":

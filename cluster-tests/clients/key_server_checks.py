@@ -3,19 +3,24 @@
 OpenBao is real and AWS is moto; the others are the stand-ins of `key_protocols`.
 """
 
+import base64
+import hashlib
 import http.client
+import itertools
 import json
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
+from admin_checks import SECRET, admin, new_user, policy
 from authority import certify, openssl, vouch
 from botocore.exceptions import ClientError
 from client_checks import client
-from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, sign, soon
+from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, refused, sign, soon
 from key_protocols import AwsGate, Azure, Google, Kes, Kubernetes
 from key_servers import Bao, Moto
-from sse_checks import does_not_start
+from sse_checks import does_not_start, load_census, memory, opened, sections, texts
 
 UNAVAILABLE, MISSING, WRONG = "ServiceUnavailable", "KMS.NotFoundException", "KMS.InvalidCiphertextException"
 
@@ -184,6 +189,75 @@ def key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
 
 
 @check
+def key_server_vault_tokens_are_renewed_and_replaced_in_time_while_no_client_asks():
+    life, logins = 10, {}
+    with Node(drives=1) as renewing, Node(drives=1) as replacing, Bao(renewing.tls) as bao:
+        bao("POST", "transit/keys/main")
+        replacing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, **bao.app_role(life)))
+        unused, token = bao.token(life), bao.token(life)
+        renewing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=token))
+        equal((renewing.put(), replacing.put()), (None, None), "at first")
+        end = time.monotonic() + 2 * life
+        while time.monotonic() < end:
+            for name in set(bao("LIST", "sys/leases/lookup/auth/approle/login")["data"]["keys"]) - set(logins):
+                lease = bao("PUT", "sys/leases/lookup", lease_id=f"auth/approle/login/{name}")["data"]
+                logins[name] = datetime.fromisoformat(lease["issue_time"]).timestamp()
+            time.sleep(0.5)
+        # A login after a refusal would serve clients too, so it is the times that tell.
+        gaps = [later - earlier for earlier, later in itertools.pairwise(sorted(logins.values()))]
+        assert len(gaps) >= 2 and all(life / 4 < gap < life for gap in gaps), f"seconds between logins: {gaps}"
+        lookups = [bao.http.request("GET", f"{bao.url}/v1/auth/token/lookup-self", headers={"X-Vault-Token": one}) for one in (unused, token)]
+        equal([answer.status for answer in lookups], [403, 200], "a token that nobody renews, and the server's")
+        for node in (renewing, replacing):
+            equal((node.put(), node.get()), (None, None), "after two lives of a token")
+
+
+@check
+def key_server_answers_are_wiped_from_memory():
+    with Node(drives=1) as node, Bao(node.tls) as bao:
+        for engine in ("kv", "transit"):
+            node.use(node.settings("SARSEN_KMS_VAULT", bao.url, ENGINE="kv,transit", TOKEN=bao.token()), SARSEN_KMS_SOURCE=f"vault-{engine}")
+            node.key("create", "main")
+            node.works()
+        node.stop()
+        census = load_census()
+        drive = opened(census, node)[0]
+        rows = [row for row in drive.rows.values() if row.register[8] == 1]
+        place, wrapped = drive.deployment + rows[0].register[:8][::-1], {list(texts(sections(row.tail)[8][122:]))[2] for row in rows}
+        reference, context = next(one[81:].decode() for one in wrapped if one[81:].startswith(b"vault:")), hashlib.sha256(place).digest()
+        unwrapped = bao("POST", "transit/decrypt/main", ciphertext=reference, context=base64.b64encode(context).decode())["data"]["plaintext"]
+        secrets = {"master": bao("GET", "secret/data/sarsen/main")["data"]["data"]["keys"], "unwrapped": unwrapped}
+        node.start()
+        node.works()
+        bao.kill()
+        time.sleep(4)
+        spans = list(memory(node.process))
+        assert any(node.variables["SARSEN_KMS_VAULT_TOKEN"].encode() in span for span in spans), "what the server needs is not found either"
+        forms = [(name, form) for name, text in secrets.items() for form in (text.encode(), base64.b64decode(text))]
+        equal([(name, len(form)) for name, form in forms if any(form in span for span in spans)], [], "keys in memory")
+
+
+@check
+def key_server_aws_kms_has_one_name_for_policies():
+    with Node(drives=1) as node, Moto(node.tls) as moto, AwsGate(moto) as gate:
+        node.use(node.settings("SARSEN_KMS_AWS", gate.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret"))
+        admin(node).policy_add("not-theirs", policy=policy(
+            {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}, {"Effect": "Allow", "Action": "kms:*"},
+            {"Effect": "Deny", "Action": "kms:*", "Resource": "arn:minio:kms:::theirs"}))
+        user, s3 = new_user(node, "not-theirs")
+        for name, denied in (("main", False), ("theirs", True)):
+            node.key("create", name)
+            key = moto.kms.describe_key(KeyId=f"alias/{name}")["KeyMetadata"]
+            for spelling in (name, f"alias/{name}", key["KeyId"], key["Arn"], key["Arn"].replace(f"key/{key['KeyId']}", f"alias/{name}")):
+                equal(node.put(spelling), None, spelling)
+                at = {"Bucket": node.name, "Key": node.written[-1]}
+                for call, more in ((s3.get_object, {}), (s3.put_object, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": spelling})):
+                    refused("AccessDenied", call, **at, **more) if denied else call(**at, **more)
+        path, query = "/minio/kms/v1/key/rotate", f"key-id={key['KeyId']}"
+        equal(node.signed("POST", path, query=query, user=user, secret=SECRET)[0], 403, "a rotation by the key's id")
+
+
+@check
 def key_server_aws_kms_hands_over_to_secrets_manager():
     with Node(drives=1) as node, Moto(node.tls) as moto, AwsGate(moto) as gate:
         def settings(**more):
@@ -267,6 +341,8 @@ def key_server_kes_by_minios_variables():
         node.use(node.settings("MINIO_KMS_KES", f"https://127.0.0.1:{free_port()},{twin.url},{kes.url}", API_KEY=kes.api_key))
         node.create_keys()
         node.key_refused("no versions", "rotate")
+        kes.lists_names = twin.lists_names = True
+        equal(node.key("list").split(), ["main", "other"], "keys, as newer servers list them")
         twin.forced = 502, {"message": "the key store is down"}
         node.key("status")
         vouch(node.tls, "node")

@@ -93,12 +93,12 @@ class Bao(Program):
         self("PUT", "sys/unseal", key=self.share)
         soon("OpenBao is active", lambda: self.answers("/v1/sys/health"), 60)
 
-    def token(self):
-        return self("POST", "auth/token/create", policies=["sarsen"], period="1h")["auth"]["client_token"]
+    def token(self, period="1h"):
+        return self("POST", "auth/token/create", policies=["sarsen"], period=period)["auth"]["client_token"]
 
-    def app_role(self):
+    def app_role(self, life="1h"):
         self("POST", "sys/auth/approle", type="approle")
-        self("POST", "auth/approle/role/sarsen", token_policies=["sarsen"], token_ttl="1h")
+        self("POST", "auth/approle/role/sarsen", token_policies=["sarsen"], token_ttl=life)
         return {"ROLE_ID": self("GET", "auth/approle/role/sarsen/role-id")["data"]["role_id"],
                 "SECRET_ID": self("POST", "auth/approle/role/sarsen/secret-id")["data"]["secret_id"]}
 

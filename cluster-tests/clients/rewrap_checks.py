@@ -1,19 +1,26 @@
 """Master keys are made, rotated and left behind: every object follows, whatever happens meanwhile, and nothing else about it changes."""
 
 import base64
+import contextlib
 import http.client
 import json
 import pathlib
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
 
 from admin_checks import SECRET, admin, new_user
 from client_checks import client
 from harness import KIB, MIB, Server, body, check, equal, refused, sign, soon
-from sse_checks import CANARY, decoded, found_nowhere, load_census, start_without
+from key_protocols import Kes
+from key_server_checks import Node
+from sse_checks import CANARY, decoded, found_nowhere, load_census, opened, sections, start_without
 from watch_checks import new_keeper
 
 ALIAS = "mycluster1"
+# How many objects a job has in hand.
+AT_ONCE = 16
 
 
 def static(*versions):
@@ -189,6 +196,146 @@ def a_batch_job_gives_the_objects_that_it_names_another_key():
         soon("its end is told", lambda: keeper.records)
         equal([(token, news["jobID"], news["complete"]) for token, news in keeper.records], [("Bearer hush", name, True)], "what is told")
         equal("hush" in mc("batch", "describe", ALIAS, name), False, "the token in its description")
+
+
+def keyrotate(bucket, key, context="", **wanted):
+    """The definition of a job with this filter. JSON is YAML."""
+    encryption = {"type": "sse-kms", "key": key, "context": context}
+    return json.dumps({"keyrotate": {"apiVersion": "v1", "bucket": bucket, "encryption": encryption, "flags": {"filter": wanted}}}).encode()
+
+
+def start_batch(server, *what, **wanted):
+    return ask(server, "POST", "admin/v3/start-job", payload=keyrotate(*what, **wanted))["id"]
+
+
+def batch(server, *what, **wanted):
+    """How many objects such a job re-wraps."""
+    name = start_batch(server, *what, **wanted)
+    soon(f"the job with {wanted} is complete", lambda: job(server, name)["complete"])
+    return counts(job(server, name))[0]
+
+
+def put_under(s3, bucket, name, key, **more):
+    s3.put_object(Bucket=bucket, Key=name, Body=name.encode(), ServerSideEncryption="aws:kms", SSEKMSKeyId=key, **more)
+
+
+def masters(s3, bucket):
+    """The master key of each object, in the order of their names, which they must hold."""
+    found = []
+    for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
+        got = s3.get_object(Bucket=bucket, Key=entry["Key"])
+        equal(got["Body"].read().decode(), entry["Key"], "the bytes")
+        found.append(got["SSEKMSKeyId"].removeprefix("arn:aws:kms:"))
+    return found
+
+
+def context_of(envelope):
+    rest = envelope[122:]
+    for _ in range(3):
+        rest = rest[4 + int.from_bytes(rest[:4], "little"):]
+    return rest.decode()
+
+
+@check
+def a_batch_job_picks_by_master_key_and_sets_the_context():
+    before, after = (base64.b64encode(json.dumps({"when": when}).encode()).decode() for when in ("before", "after"))
+    with Server() as server:
+        s3, bucket = server.client(), server.bucket()
+        for key in ("a", "ab", "b", "new"):
+            admin(server).kms_key_create(key)
+        for key in ("a", "ab", "b"):
+            put_under(s3, bucket, key, key, SSEKMSEncryptionContext=before)
+        equal((batch(server, bucket, "new", kmskey="a"), masters(s3, bucket)), (1, ["new", "ab", "b"]), "by a name")
+        equal((batch(server, bucket, "new", after, kmskeyid="arn:aws:kms:b"), masters(s3, bucket)), (1, ["new", "ab", "new"]), "by an ARN")
+        server.stop()
+        # No answer about an object tells its context, with which the label of its envelope ends.
+        rows = [row for row in opened(load_census(), server)[0].rows.values() if 8 in sections(row.tail)]
+        found = {row.register[9:].partition(b"\0")[0].decode(): context_of(sections(row.tail)[8]) for row in rows}
+        equal(found, {"a": "", "ab": before, "b": after}, "contexts")
+
+
+@check
+def a_batch_job_takes_no_context_that_a_write_would_refuse(server):
+    s3, bucket = server.client(), server.bucket()
+    for context in ("not base64", base64.b64encode(b"no JSON").decode(), base64.b64encode(b'{"a":1}').decode()):
+        refused("InvalidArgument", s3.put_object, Bucket=bucket, Key="k", ServerSideEncryption="aws:kms", SSEKMSEncryptionContext=context)
+        status, _, told = server.signed("POST", "/minio/admin/v3/start-job", keyrotate(bucket, "", context))
+        equal((status, b"XMinioAdminInvalidArgument" in told), (400, True), f"{context}: {told}")
+
+
+@check
+def a_batch_job_leaves_out_what_is_too_old_or_too_new():
+    with Server() as server:
+        s3, bucket = server.client(), server.bucket()
+        for key in ("first", "a", "b", "c", "d"):
+            admin(server).kms_key_create(key)
+        put_under(s3, bucket, "early", "first")
+        time.sleep(9)
+        between = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+        put_under(s3, bucket, "late", "first")
+        equal((batch(server, bucket, "a", newerThan="8s"), masters(s3, bucket)), (1, ["first", "a"]), "newerThan")
+        put_under(s3, bucket, "late", "first")
+        equal((batch(server, bucket, "b", olderThan="8s"), masters(s3, bucket)), (1, ["b", "first"]), "olderThan")
+        equal((batch(server, bucket, "c", createdAfter=between), masters(s3, bucket)), (1, ["b", "c"]), "createdAfter")
+        equal((batch(server, bucket, "d", createdBefore=between), masters(s3, bucket)), (1, ["d", "c"]), "createdBefore")
+
+
+class Holding(Kes):
+    """While it `holds`, it opens nothing under the key `old`."""
+
+    holds = False
+
+    def answer(self, request):
+        if self.holds and request.line == "POST /v1/key/decrypt/old":
+            return 503, {"message": "the key store is down"}
+        return super().answer(request)
+
+
+def state(server, name):
+    return [word for word in ("complete", "failed", "cancelled") if job(server, name)[word]]
+
+
+@contextlib.contextmanager
+def cancelled(count):
+    """A job over so many objects, which was cancelled while it waited for the key server."""
+    with Node(drives=1) as node, Holding(node.tls) as kes:
+        node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
+        for key in ("main", "old"):
+            node.key("create", key)
+        for number in range(count):
+            put_under(node.s3, node.name, str(number), "old")
+        kes.holds = True
+        node.use(node.variables)
+        name = start_batch(node, node.name, "main")
+        soon("it waits for the key server", lambda: "a re-wrap waits" in node.log.read_text())
+        equal(state(node, name), [], "while it waits")
+        node.mc("batch", "cancel", ALIAS, name)
+        equal(state(node, name), ["failed", "cancelled"], "once it is cancelled")
+        yield node, kes, name
+
+
+def drain(node):
+    """Jobs are done in turn: when a new one is complete, those before it have let go."""
+    equal(batch(node, node.name, "main", kmskey="none"), 0, "a job about nothing")
+
+
+@check
+def a_cancelled_job_stops_for_good():
+    with cancelled(3) as (node, kes, name):
+        drain(node)
+        kes.holds = False
+        node.use(node.variables)
+        drain(node)
+        equal((state(node, name), masters(node.s3, node.name)), (["failed", "cancelled"], ["old"] * 3), "after a restart")
+
+
+@check
+def a_cancelled_job_begins_no_more_objects():
+    with cancelled(60) as (node, kes, _):
+        kes.holds = False
+        drain(node)
+        moved = masters(node.s3, node.name).count("main")
+        assert moved <= AT_ONCE, f"{moved} objects got another key after the job was cancelled"
 
 
 @check

@@ -23,6 +23,7 @@ from tls_checks import TlsServer, certify
 KEY, OTHER = b"k" * 32, b"o" * 32
 PLAIN = {"SARSEN_KMS_AUTO_ENCRYPTION": "off"}
 CANARY = b"a canary sings in the mine "
+INSECURE = b"must be made over a secure connection"
 
 
 def customer(key, prefix=""):
@@ -30,6 +31,11 @@ def customer(key, prefix=""):
     md5 = base64.b64encode(hashlib.md5(key).digest()).decode()
     return {f"{prefix}SSECustomerAlgorithm": "AES256", f"{prefix}SSECustomerKey": base64.b64encode(key).decode(),
             f"{prefix}SSECustomerKeyMD5": md5}
+
+
+def customer_headers(key, prefix=""):
+    names = (f"x-amz-{prefix}server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5"))
+    return dict(zip(names, customer(key).values()))
 
 
 def connect(server):
@@ -78,6 +84,8 @@ def objects_answer_to_their_clients_key_alone():
         refused("BadDigest", s3.put_object, Bucket="sealed", Key="md5", Body=b"x", ContentMD5="AAAAAAAAAAAAAAAAAAAAAA==", **customer(KEY))
         attributes = s3.get_object_attributes(Bucket="sealed", Key="k1", ObjectAttributes=["ObjectSize"], **customer(KEY))
         equal(attributes["ObjectSize"], 1)
+        for code, named in (("InvalidRequest", {}), ("AccessDenied", customer(OTHER))):
+            refused(code, s3.get_object_attributes, Bucket="sealed", Key="k1", ObjectAttributes=["ObjectSize", "Checksum"], **named)
 
 
 @check
@@ -121,11 +129,13 @@ def copies_and_parts_are_sealed_anew():
 @check
 def keys_are_refused_without_tls(server):
     # boto3 itself does not send them.
-    prefix = "x-amz-server-side-encryption-customer"
-    status, _, answer = server.signed("PUT", f"/{server.bucket()}/k", b"x", {
-        f"{prefix}-algorithm": "AES256", f"{prefix}-key": base64.b64encode(KEY).decode(),
-        f"{prefix}-key-md5": base64.b64encode(hashlib.md5(KEY).digest()).decode()})
-    equal((status, b"must be made over a secure connection" in answer), (400, True), answer)
+    s3, bucket = server.client(), server.bucket()
+    s3.put_object(Bucket=bucket, Key="source", Body=b"x")
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
+    copy = {"x-amz-copy-source": f"/{bucket}/source", **customer_headers(KEY, "copy-source-")}
+    for payload, headers, query in ((b"x", customer_headers(KEY), ""), (b"", copy, ""), (b"", copy, f"partNumber=1&uploadId={upload}")):
+        status, _, answer = server.signed("PUT", f"/{bucket}/k", payload, headers, query)
+        equal((status, b"<Code>InvalidRequest<" in answer, INSECURE in answer), (400, True, True), answer)
 
 
 # What src/seal/FORMAT.md says, once more.
@@ -342,6 +352,20 @@ def parts_under_the_servers_key_have_the_tags_of_plain_ones():
             tags.append(done["ETag"])
         equal(tags[0], tags[1], "tags of both")
         s3.put_object(Bucket=bucket, Key="sealed", Body=b"x", IfMatch=tags[0])
+
+
+@check
+def a_part_that_is_sent_again_has_other_ciphertext(server):
+    """Under SSE-KMS the tag of a part is the MD5 of its ciphertext."""
+    s3, at = server.client(), {"Bucket": server.bucket(), "Key": "k"}
+    for size in (16, 100 * KIB, 3 * MIB + 5):
+        data = body("again", size)
+        upload = {"UploadId": s3.create_multipart_upload(ServerSideEncryption="aws:kms", **at)["UploadId"], **at}
+        tags = [s3.upload_part(PartNumber=1, Body=data, **upload)["ETag"] for _ in range(3)]
+        equal(len({md5_tag(data), *tags}), 4, f"different tags among that of {size} plain bytes and {tags}")
+        refused("InvalidPart", s3.complete_multipart_upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tags[0]}]}, **upload)
+        s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tags[-1]}]}, **upload)
+        equal(s3.get_object(**at)["Body"].read(), data, f"{size} bytes")
 
 
 @check
