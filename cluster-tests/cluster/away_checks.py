@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import shutil
+import statistics
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -49,7 +50,7 @@ def read_on(clients, bucket, keys, stop):
 @needs(3)
 def a_killed_nodes_work_is_taken_over_in_three_seconds(lab, plan):
     """Measured at each of many keys from the kill to the first write that succeeds."""
-    dice, bucket, held_up = plan.dice("takeover"), lab.nodes[0].bucket(), []
+    dice, bucket, held_up, shares = plan.dice("takeover"), lab.nodes[0].bucket(), [], []
     keys = [f"k{number}" for number in range(KEYS)]
     old = [f"old{number}" for number in range(20)]
     impatient, victim = {node: node.client(**IMPATIENT) for node in lab.nodes}, None
@@ -71,6 +72,7 @@ def a_killed_nodes_work_is_taken_over_in_three_seconds(lab, plan):
                 stop.set()
             reads, longest = reader.result()
             held_up.append(times[-1])
+            shares.append(longest / times[-1])
             print(f"       {victim} killed: {KEYS} keys written after {times[KEYS // 2]:.2f} s (p50), "
                   f"{times[-1]:.2f} s (all); {reads} reads, the longest {longest:.2f} s", flush=True)
             victim.start()
@@ -78,6 +80,9 @@ def a_killed_nodes_work_is_taken_over_in_three_seconds(lab, plan):
     p50, p99 = (held_up[len(held_up) * share // 100] for share in (50, 99))
     print(f"       until all keys are written, {len(held_up)} kills: {p50:.2f} s (p50), {p99:.2f} s (p99)", flush=True)
     equal(p99 <= TAKEOVER_SECONDS, True, f"{p99:.2f} s are at most {TAKEOVER_SECONDS}")
+    # A read that waited for the takeover would take as long as the last write, at every kill.
+    share = statistics.median(shares)
+    equal(share < 0.75, True, f"the longest read, {share:.0%} of the takeover, did not wait for it")
 
 
 def whole_without(lab, away, stored, what):
@@ -87,6 +92,17 @@ def whole_without(lab, away, stored, what):
         for bucket, want in stored:
             verify(node, bucket, want, f"{what}, without {away}, through {node}")
     away.start()
+
+
+def counted(lab):
+    """The drives are counted by a program that shares no code with the server, once all is healed."""
+    lab.healed()
+    for node in lab.nodes:
+        node.process.terminate()
+    for node in lab.nodes:
+        equal(node.process.wait(30), 0, f"exit of {node} after SIGTERM")
+    census(lab.front)
+    lab.start()
 
 
 def returns_whole(lab, plan, what, happens):
@@ -107,7 +123,9 @@ def returns_whole(lab, plan, what, happens):
 @check
 @needs(3)
 def a_node_that_returns_is_made_whole(lab, plan):
+    """Reads alone would not show it: enough shards are left without any healing."""
     returns_whole(lab, plan, "was away", lambda node: None)
+    counted(lab)
 
 
 @check
@@ -222,12 +240,5 @@ def slow_transfers_outlive_the_restarts_of_other_nodes(lab):
 
 @check
 def the_drives_hold_what_the_nodes_say(lab):
-    """Counted by a program that shares no code with the server, once all is healed."""
     fill(lab.nodes[-1])
-    lab.healed()
-    for node in lab.nodes:
-        node.process.terminate()
-    for node in lab.nodes:
-        equal(node.process.wait(30), 0, f"exit of {node} after SIGTERM")
-    census(lab.front)
-    lab.start()
+    counted(lab)

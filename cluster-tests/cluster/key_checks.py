@@ -1,16 +1,29 @@
 """The master key and root change under load while nodes die: no object is lost to it, and no client notices."""
 
 import contextlib
+import http.client
+import itertools
+import random
+import re
+import signal
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 from admin_checks import SECRET, new_user
 from authority import certify
-from harness import KIB, body, check, equal, soon
+from harness import KIB, MIB, body, check, equal, sha256, soon
+from identity_checks import leader_of
 from key_servers import Bao
 from load import Load
 from plan import needs
 from rewrap_checks import ask, counts, job
 from root_checks import ROOT, rotate
+from rotation_checks import which_counts
+
+# The body of an answer whose node is killed: no SDK asks for it again.
+CUT = ("failed: ResponseStreamingError", "failed: IncompleteReadError")
 
 
 @contextlib.contextmanager
@@ -31,6 +44,12 @@ def retire(bao):
     time.sleep(1.1)
 
 
+def ended(node, name, **who):
+    """What is told of a job once it is over."""
+    soon("the re-wrap is over", lambda: any(map(job(node, name, **who).get, ("complete", "failed"))), 120)
+    return job(node, name, **who)
+
+
 @check
 @needs(3)
 def a_rewrap_waits_for_a_node_that_has_not_heard_of_it(plan):
@@ -48,32 +67,147 @@ def a_rewrap_waits_for_a_node_that_has_not_heard_of_it(plan):
 
 @check
 @needs(3)
-def master_key_and_root_rotate_while_nodes_are_killed(plan):
-    dice, root = plan.dice("keys"), ROOT
+def a_rewrap_fails_while_a_node_has_other_keys(plan):
+    """That node would go on to write under a key that the re-wrap leaves behind."""
     with plan.lab() as lab, key_server(lab) as bao:
+        bao("POST", "transit/keys/other")
+        lab.start().nodes[0].s3.put_object(Bucket=lab.front.bucket(), Key="k", Body=b"x")
+        odd, node = lab.others(leader_of(lab))[:2]
+
+        def rewrap_with(name):
+            lab.spare(odd)
+            odd.stop()
+            odd.variables["SARSEN_KMS_VAULT_KEY_NAME"] = name
+            odd.start()
+            return ended(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"])
+
+        told = rewrap_with("other")
+        equal((told["complete"], told["failed"]), (False, True), "complete and failed, while a node has another key")
+        error = told["rotation"]["lastError"]
+        named = odd.address in error, *(bool(re.search(rf"vault\S*/{name}\b", error)) for name in ("main", "other"))
+        equal(named, (True, True, True), f"the node and both keys in {error!r}")
+        equal(rewrap_with("main")["complete"], True, "complete once all have the same")
+
+
+class Roots:
+    """Changes of root, each through a node that is killed before it answers."""
+
+    def __init__(self, lab, dice):
+        self.lab, self.dice, self.root, self.numbers = lab, dice, (ROOT[0], "the-first-secret"), itertools.count()
+        self.made, began = 0, time.monotonic()
+        equal(rotate(lab.nodes[0], ROOT, self.root), (204, ""), "the first change")
+        self.usual = time.monotonic() - began
+
+    def change(self, victim):
+        """Again, until a kill comes between the request and its answer. Root is another one afterwards."""
+        for _ in range(20):
+            old, new = self.root, (ROOT[0], f"secret-number-{next(self.numbers)}")
+            self.lab.spare(victim)
+            killer = threading.Timer(self.dice.uniform(0.7, 1) * self.usual, victim.kill)
+            killer.start()
+            try:
+                equal(rotate(victim, old, new), (204, ""), "the change")
+                outcome = "answered"
+            except (OSError, http.client.HTTPException) as error:
+                outcome = "unsent" if isinstance(error, ConnectionRefusedError) else "cut"
+            killer.join()
+            victim.start()
+            self.root = which_counts(self.lab, victim, old, new)
+            equal(outcome == "answered" and self.root != new, False, "a change that was acknowledged is lost")
+            # Kills gather before the answer: each that misses costs a restart.
+            self.usual *= {"unsent": 1.3, "cut": 1.03, "answered": 1 / 1.3}[outcome]
+            if outcome == "cut":
+                self.made += self.root == new
+                if self.root != new:
+                    equal(rotate(victim, old, new), (204, ""), "the change, once more")
+                    self.root = new
+                return
+        raise AssertionError("no kill came inside a change of root")
+
+
+@contextlib.contextmanager
+def standing_still(bao):
+    bao.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        bao.process.send_signal(signal.SIGCONT)
+
+
+def rewrap_with_a_kill(bao, node, victim, **who):
+    """Returns whether the job had re-wrapped something before the kill, and ended after it."""
+    started = ask(node, "POST", "admin/v3/kms/rewrap", **who)["id"]
+    # The leader finds a job within a second, and tells how far it is once another one has passed.
+    with standing_still(bao):
+        time.sleep(2.1)
+    deadline = time.monotonic() + 10
+    while not (done := counts(job(node, started, **who))[0]) and time.monotonic() < deadline:
+        time.sleep(0.01)
+    # It needs the key server for each further bucket.
+    with standing_still(bao):
+        victim.kill()
+        killed = time.time()
+    victim.start()
+    told = ended(node, started, **who)
+    equal((told["complete"], counts(told)[1]), (True, 0), told)
+    return done > 0 and datetime.fromisoformat(told["lastUpdate"]).timestamp() > killed
+
+
+def upload_and_copy(s3, bucket, want, stop):
+    """Until `stop`: slow uploads in parts, and copies of what `want` holds. Both are added to it."""
+    dice = random.Random(bucket)
+    for number in itertools.count():
+        at, parts = {"Bucket": bucket, "Key": f"parts-{number}"}, []
+        upload, data = s3.create_multipart_upload(**at)["UploadId"], [body(number, 5 * MIB), body(number, 70 * KIB)]
+        for part, piece in enumerate(data, 1):
+            parts.append({"PartNumber": part, "ETag": s3.upload_part(UploadId=upload, PartNumber=part, Body=piece, **at)["ETag"]})
+            source, copy = dice.choice(list(want)), f"copy-{number}-{part}"
+            s3.copy_object(Bucket=bucket, Key=copy, CopySource="/".join(source))
+            want[bucket, copy] = want[source]
+            stop.wait(dice.uniform(0, 6))
+        s3.complete_multipart_upload(UploadId=upload, MultipartUpload={"Parts": parts}, **at)
+        want[bucket, at["Key"]] = sha256(b"".join(data))
+        if stop.is_set():
+            return number + 1
+
+
+@check
+@needs(3)
+def master_key_and_root_rotate_while_nodes_are_killed(plan):
+    """Ten times in a round, with one kill inside the change of root and one inside the re-wrap."""
+    dice, rotations, hits, stop = plan.dice("keys"), 10 * plan.rounds, 0, threading.Event()
+    with plan.lab() as lab, key_server(lab) as bao, ThreadPoolExecutor(1) as pool:
         lab.start()
         who = {"user": new_user(lab.nodes[0], "consoleAdmin")[0], "secret": SECRET}
-        s3, kept = lab.front.lasting_client(retries={"max_attempts": 10, "mode": "standard"}, **who), lab.front.bucket()
-        objects = {f"{number}": body(number, dice.choice([0, KIB, KIB, 200 * KIB])) for number in range(60)}
-        for name, data in objects.items():
-            s3.put_object(Bucket=kept, Key=name, Body=data)
-        load = Load({"the name of all": s3}, lab.front.bucket(), f"{plan.seed}/keys")
-        with load:
-            for number in range(10 * plan.rounds):
+        s3, want = lab.front.lasting_client(retries={"max_attempts": 10, "mode": "standard"}, **who), {}
+        for bucket, number in itertools.product([lab.front.bucket() for _ in range(6)], range(10)):
+            data = body(f"{bucket}/{number}", dice.choice([0, KIB, KIB, 200 * KIB]))
+            s3.put_object(Bucket=bucket, Key=f"{number}", Body=data)
+            want[bucket, f"{number}"] = sha256(data)
+
+        def verify(places):
+            for bucket, key in places:
+                equal(sha256(s3.get_object(Bucket=bucket, Key=key)["Body"].read()), want[bucket, key], f"{bucket}/{key}")
+
+        load, bucket = Load({"the name of all": s3}, lab.front.bucket(), f"{plan.seed}/keys"), lab.front.bucket()
+        roots = Roots(lab, dice)
+        with load, contextlib.ExitStack() as undo:
+            undo.callback(stop.set)
+            uploads = pool.submit(upload_and_copy, s3, bucket, want, stop)
+            for number in range(rotations):
+                roots.change(dice.choice(lab.nodes))
                 # The leader is who re-wraps.
-                victim = lab.leader() if number % 2 else dice.choice(lab.nodes)
-                node, new = dice.choice(lab.others(victim)), (ROOT[0], f"secret-number-{number}")
+                victim = leader_of(lab) if number % 2 else dice.choice(lab.nodes)
+                node = dice.choice(lab.others(victim))
                 lab.spare(victim)
-                equal(rotate(node, root, new), (204, ""), "another root")
                 ask(node, "POST", "kms/v1/key/rotate", **who)
-                root, started = new, ask(node, "POST", "admin/v3/kms/rewrap", **who)["id"]
-                time.sleep(dice.uniform(0, 1.2))
-                victim.kill()
-                victim.start()
-                soon("the re-wrap is over", lambda: any(map(job(node, started, **who).get, ("complete", "failed"))), 120)
-                equal(counts(job(node, started, **who))[1], 0, job(node, started, **who))
+                hits += rewrap_with_a_kill(bao, node, victim, **who)
                 retire(bao)
-                for name, data in objects.items():
-                    equal(s3.get_object(Bucket=kept, Key=name)["Body"].read(), data, name)
+                # What is left under a retired key stays unreadable, so the end finds what this does not.
+                verify(dice.sample(list(want), 10))
+        print(f"       {uploads.result()} uploads in parts; {roots.made} of {rotations} changes of root were made before their kill, "
+              f"{hits} kills hit a re-wrap on its way", flush=True)
+        verify(want)
         print(f"       {load.finish()}", flush=True)
-        equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
+        equal({name: count for name, count in load.counts.items() if name.startswith("failed") and name not in CUT}, {}, "requests that failed")
+        equal(hits > rotations / 2, True, "most kills hit a re-wrap on its way")

@@ -15,7 +15,8 @@ KEYS, THREADS = 12, 8
 SIZES = [64] * 12 + [5 * KIB] * 4 + [150 * KIB] * 3 + [MIB + 1]
 PAUSE_SECONDS = 0.01
 # What is asked, and how often.
-KINDS = {"put": 30, "create": 12, "delete": 12, "read": 30, "head": 10, "list": 6}
+KINDS = {"put": 30, "create": 12, "delete": 12, "read": 30, "head": 10, "list": 4, "page": 2}
+PAGE_KEYS = 5
 IMPATIENT = {**NO_RETRIES, "connect_timeout": 1, "read_timeout": 8, "max_pool_connections": 2 * THREADS}
 SETTLE_SECONDS = 30
 
@@ -56,7 +57,16 @@ class Load:
             kind = dice.choices(list(KINDS), KINDS.values())[0]
             # Every body is another one, so that a digest names its write.
             body = dice.randbytes(dice.choice(SIZES)) if kind in ("put", "create") else None
-            self.request(name, kind, key, body)
+            if kind == "page":
+                self.walk(name)
+            else:
+                self.request(name, kind, key, body)
+
+    def walk(self, name):
+        """A list by pages, until the last one or one that fails."""
+        place = {"after": "", "token": {}}
+        while place and self.request(name, "page", place):
+            pass
 
     def request(self, name, kind, key, body=None):
         """One request; returns whether it was answered."""
@@ -115,6 +125,20 @@ class Load:
         keys = {f"key-{key:02}" for key in range(KEYS)} | set(there)
         return [(key, "read", there.get(key)) for key in keys], retries(answer)
 
+    def page(self, s3, place, _):
+        """A page reads the keys behind the one before it, up to its own last one. It moves `place` on; the last empties it."""
+        answer = s3.list_objects_v2(Bucket=self.bucket, MaxKeys=PAGE_KEYS, **place["token"])
+        there, after = {item["Key"]: etag(item) for item in answer.get("Contents", [])}, place["after"]
+        if len(there) > PAGE_KEYS or any(key <= after for key in there):
+            self.surprises.append(f"page: {sorted(there)} after {after!r}")
+        keys = {key for number in range(KEYS) if (key := f"key-{number:02}") > after} | set(there)
+        if answer["IsTruncated"]:
+            place.update(after=max(there, default=after), token={"ContinuationToken": answer["NextContinuationToken"]})
+            keys = {key for key in keys if key <= place["after"]}
+        else:
+            place.clear()
+        return [(key, "read", there.get(key)) for key in keys], retries(answer)
+
     def failed(self, error, kind):
         status = error.response["ResponseMetadata"]["HTTPStatusCode"] if isinstance(error, ClientError) else None
         self.counts[f"failed: {told(error)}"] += 1
@@ -138,6 +162,10 @@ class Load:
     def requests(self):
         """How many were answered."""
         return sum(self.counts[kind] for kind in KINDS)
+
+    def writes(self):
+        """How many were acknowledged."""
+        return len(self.acknowledged) - 1
 
     def longest_pause(self):
         """The longest time in which no write was acknowledged."""

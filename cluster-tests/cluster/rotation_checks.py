@@ -23,6 +23,15 @@ def counts(lab, root, *dead):
         equal((works(node, root), *(works(node, old) for old in dead)), (True, *(False for _ in dead)), f"root through {node}")
 
 
+def which_counts(lab, node, old, new):
+    """After a change that may have been made: one of both counts on all nodes, and is returned."""
+    # A later change is on all nodes only with all that came before it.
+    soon("a bucket is made", lambda: any(node.signed("PUT", f"/after-{new[1]}", user=user, secret=secret)[0] in (200, 409) for user, secret in (old, new)))
+    root, dead = (new, old) if works(node, new) else (old, new)
+    counts(lab, root, dead)
+    return root
+
+
 @check
 @needs(3)
 def another_root_by_command_counts_on_every_node_at_once(plan):
@@ -86,10 +95,7 @@ def root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
                     equal([works(node, old) for node in others], [False] * len(others), "the old one, once that is acknowledged")
                 killer.join()
                 victim.start()
-                # A later change is on all nodes only with all that came before it.
-                soon("a bucket is made", lambda: any(victim.signed("PUT", f"/after-{number}", user=user, secret=secret)[0] in (200, 409) for user, secret in (old, new)))
-                old, dead = (new, old) if works(victim, new) else (old, new)
-                counts(lab, old, dead)
+                old = which_counts(lab, victim, old, new)
                 changed += old == new
                 # Kills gather around the moment of the change, however long it takes on a node that has just started.
                 usual *= 1 / 1.15 if old == new else 1.15

@@ -7,6 +7,9 @@ from harness import check, equal, soon
 from load import IMPATIENT, Load
 from plan import needs
 
+# Far fewer than a busy machine does. A store that refuses everything has a faultless history too.
+WRITES_IN_A_SECOND = 2
+
 
 def trial(lab, plan, fault, refusals=()):
     """One run: the clients, the fault beside them, its end, and the verdict."""
@@ -18,6 +21,8 @@ def trial(lab, plan, fault, refusals=()):
         fault(lab, plan.dice(name), plan.seconds)
     lab.mend()
     print(f"       {load.finish()}", flush=True)
+    least = WRITES_IN_A_SECOND * plan.seconds
+    equal(load.writes() >= least, True, f"{load.writes()} writes among the faults are at least {least:.0f}")
 
 
 @check

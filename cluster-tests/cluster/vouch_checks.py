@@ -1,4 +1,4 @@
-"""Guests of other services on a cluster with TLS: they sign in at one node, work at the others, and are signed out at yet another."""
+"""A cluster with TLS. Guests of other services sign in at one node, work at the others, and are signed out at yet another."""
 
 import contextlib
 import functools
@@ -7,13 +7,15 @@ import itertools
 import shutil
 import ssl
 import threading
+from datetime import datetime
 from http.server import ThreadingHTTPServer
 
-from authority import certify, vouch
+from authority import certify, openssl, vouch
 from config_checks import trust
 from guest_checks import Plugin, Provider, by
-from harness import check, equal, free_port
+from harness import check, equal, free_port, soon
 from lab import Lab
+from rewrap_checks import ask
 
 
 def over_tls(node, context, method, target, payload=None, headers=None):
@@ -68,3 +70,25 @@ def identities_of_guests_count_on_all_nodes_at_once(plan):
             equal(statuses(), {403}, f"a guest by {way} who was signed out")
         provider.shutdown()
     plugin.shutdown()
+
+
+@check
+def any_node_tells_when_the_certificate_of_each_ends(plan):
+    with Lab(plan.nodes, drives=1) as lab:
+        home, ends = lab.front.home / "authority", {}
+        secure(lab, home)
+        (home / "names").write_text("subjectAltName=IP:127.0.0.1")
+        for node in lab.nodes:
+            own = node.home / ".sarsen/certs/public.crt"
+            openssl(home, f"x509 -req -in nodes.csr -CA ca.crt -CAkey ca.key -days {10 * node.number} -extfile names -out {own}")
+            openssl(home, f"x509 -in {own} -noout -enddate -out end")
+            ends[node.address] = ssl.cert_time_to_seconds((home / "end").read_text().strip().removeprefix("notAfter="))
+        equal(len(set(ends.values())), len(lab.nodes), "different ends")
+
+        def told(node):
+            return {server["endpoint"]: server.get("certificateExpiry") for server in ask(node, "GET", "admin/v3/info")["servers"]}
+
+        for node in lab.start().nodes:
+            heard = {}
+            soon(f"{node} has heard of all", lambda: heard.update(told(node)) or all(heard.values()))
+            equal({address: datetime.fromisoformat(end).timestamp() for address, end in heard.items()}, ends, f"the ends through {node}")
