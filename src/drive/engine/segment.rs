@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom};
+use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::Errno;
 use types::DriveId;
 
@@ -118,9 +118,13 @@ impl Segment {
         Self::new(header, crate::fault::tests::unreadable())
     }
 
-    /// Whether its file still has a name.
+    /// Whether its file still has a name. Nothing else is asked: once its times were looked at, Linux gives the next write a
+    /// finer one (since 6.13), and so each batch would dirty the inode.
     pub(super) fn is_linked(&self) -> io::Result<bool> {
-        Ok(rustix::fs::fstat(&self.file)?.st_nlink > 0)
+        match rustix::fs::statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
+            Err(Errno::NOSYS) => Ok(rustix::fs::fstat(&self.file)?.st_nlink > 0),
+            found => Ok(found?.stx_nlink > 0),
+        }
     }
 
     /// The segment and where its first hole begins, if it has one. A file system that cannot tell
