@@ -19,6 +19,7 @@ use types::{
 use crate::block::{Block, Plan, SealedBlock};
 use crate::buffers::Buffer;
 use crate::commit::Parcel;
+use crate::data_ids::DataIds;
 use crate::decide::decide;
 use crate::digest::{Digests, md5_of};
 use crate::error::{Error, WriteError};
@@ -137,7 +138,11 @@ impl ErasureSet {
     ) -> Result<(Content, Properties), WriteError<B::Error>> {
         self.hear_of_drives(class).await;
         let geometry = self.geometry(class);
-        let data = DataId::from_bytes(crate::random::bytes()?);
+        let is_small = size == 0 || size <= INLINE_MAX && spot.part == 0;
+        let data = match is_small {
+            true => DataIds::inline()?,
+            false => self.data_ids.in_file()?,
+        };
         let mut extent = Extent {
             number: spot.part,
             size,
@@ -155,7 +160,7 @@ impl ErasureSet {
             expect_end(body, 0, 0).await?;
             extent.md5 = md5_of(&[]);
             (None, Places::all(self.len()))
-        } else if size <= INLINE_MAX && spot.part == 0 {
+        } else if is_small {
             extent.placed = Placed::Inline;
             let (sealed, md5, crc) = self.take_in_small(geometry, &key, size, body).await?;
             (extent.md5, extent.crc) = (md5, crc);

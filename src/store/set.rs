@@ -16,6 +16,7 @@ use types::{DeploymentId, Epoch, Geometry, Head, Kind, Slot, StorageClass};
 use crate::buffers::BufferPool;
 use crate::commit::Collector;
 use crate::counters::Counters;
+use crate::data_ids::DataIds;
 use crate::error::Error;
 use crate::heal::Depth;
 use crate::hints::Hints;
@@ -61,6 +62,7 @@ pub(crate) struct ErasureSet {
     pub(crate) holder: Holder,
     pub(crate) buffers: BufferPool,
     pub(crate) md5: Arc<Md5Lanes>,
+    pub(crate) data_ids: DataIds,
     pub(crate) hints: Hints,
     pub(crate) laggards: Laggards,
     pub(crate) counters: Arc<Counters>,
@@ -130,6 +132,7 @@ impl ErasureSet {
             buffers: shared.buffers.clone(),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
+            data_ids: DataIds::default(),
             hints: Hints::default(),
             laggards: Laggards::new(config.drives.len()),
             collector,
