@@ -8,7 +8,7 @@ use drive::{Drive, Register, Row, RowsRequest, Want};
 use erasure::{Layout, ShardKey};
 use futures_util::stream::{self, Stream, StreamExt};
 use quorum::ReadDecision;
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::Handle;
 use types::{ByteRange, DataId, Head, Kind, Placed, Slot, VersionId};
 
 use crate::apart::apart;
@@ -365,7 +365,6 @@ impl Found {
         let whole = proof == Proof::Frames && range == ByteRange::whole(extent.size);
         let sending = Sending::begin(&self.set);
         let ahead = sending.ahead();
-        // A body that is short needs not ask the system for its cores.
         let alone = range.len() >= APART_LEN_MIN && sending.has_a_core();
         let spans: Vec<_> = shards.layout.spans(range).collect();
         let blocks = stream::iter(spans)
@@ -428,14 +427,11 @@ impl Sending {
         }
     }
 
-    /// Whether there is a core for each body: else it is not faster to read apart, but dearer.
+    /// Whether each body has a core to be read on and one to be sent on, and one is left: else reading apart is dearer, and
+    /// no faster.
     fn has_a_core(&self) -> bool {
-        let cores = match Handle::current().runtime_flavor() {
-            RuntimeFlavor::CurrentThread => 1,
-            _ => std::thread::available_parallelism().map_or(1, usize::from),
-        };
         let bodies = self.0.sending.load(Ordering::Relaxed);
-        bodies < cores && bodies <= APART_BODIES_MAX
+        2 * bodies < Handle::current().metrics().num_workers() && bodies <= APART_BODIES_MAX
     }
 }
 

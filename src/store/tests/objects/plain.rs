@@ -241,3 +241,13 @@ async fn what_was_found_is_read_to_its_end_though_it_is_replaced_or_deleted() {
         assert_eq!(store.hints(), 0, "nothing is amiss");
     }
 }
+
+/// With cores to spare, a thread of its own reads it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_long_body_comes_whole_on_a_large_machine() {
+    let (rig, bytes) = (Rig::new(2, 2), content(11 << 20 | 5, 1));
+    let store = rig.store(1);
+    put(&store, "k", &bytes).await;
+    rig.twins[0].fail(drive::Fault::Offline);
+    assert!(get(&store, "k").await.unwrap() == bytes);
+}
