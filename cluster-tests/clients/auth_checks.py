@@ -158,3 +158,16 @@ def newer_admin_clients_hear_what_makes_them_ask_for_version_3(server):
                                        ("PUT", "v3/update", 501, "NotImplemented")):
         answer = server.signed(method, f"/minio/admin/{path}", b"x" if method == "PUT" else b"")
         equal((answer[0], json.loads(answer[2])["Code"]), (status, code), f"{method} {path}")
+
+
+@check
+def a_link_of_version_2_brings_its_headers_in_the_query(server):
+    s3 = server.client(signature_version="s3")
+    at = {"Bucket": server.bucket(), "Key": "k"}
+    parts = urllib.parse.urlsplit(s3.generate_presigned_url("put_object", {**at, "ServerSideEncryption": "aws:kms", "Metadata": {"a": "b c"}}, 60))
+    good = f"{parts.path}?{parts.query}"
+    for target in (good.replace("aws%3Akms", "AES256"), re.sub("&x-amz-meta-a=[^&]*", "", good), good + "&x-amz-tagging=a%3Db"):
+        equal(code(server.plain("PUT", target, b"bytes")), (403, "SignatureDoesNotMatch"), target)
+    equal(code(server.plain("PUT", good.replace("b%20c", "b%20c%09") + "&x-amz-meta-a=later", b"bytes")), (200, ""), "with what does not count")
+    got = server.client().get_object(**at)
+    equal((got["ServerSideEncryption"], got["Metadata"], got["Body"].read()), ("aws:kms", {"a": "b c"}, b"bytes"))

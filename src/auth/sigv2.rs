@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
-use http::HeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 use types::Timestamp;
@@ -83,6 +83,8 @@ const UNSIGNED: [&str; 21] = [
 ];
 
 const TOKEN: &str = "x-amz-security-token";
+/// What the headers begin with that are signed, and may be in the query.
+const HOISTED: &str = "x-amz-";
 
 /// A link's signature, which nobody has checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,6 +146,11 @@ impl LinkClaim {
         if now.as_secs() > expires {
             return Err(Error::Expired);
         }
+        let headers = self.headers(view)?;
+        let view = &RequestView {
+            headers: &headers,
+            ..*view
+        };
         if !holds(secret, &self.signed_text(view, bucket)?, &self.signature) {
             return Err(Error::SignatureMismatch);
         }
@@ -151,19 +158,29 @@ impl LinkClaim {
         Ok(Verified::unchunked(self.access_key.clone(), payload))
     }
 
-    /// The method, three headers of which `Expires` replaces the date, all `x-amz-*` headers, and
-    /// the path with the parameters that are signed.
-    fn signed_text(&self, view: &RequestView<'_>, bucket: Option<&str>) -> Result<Vec<u8>, Error> {
+    /// Those of the request, and those of its query.
+    fn headers<'a>(&self, view: &RequestView<'a>) -> Result<Cow<'a, HeaderMap>, Error> {
         let mut headers = Cow::Borrowed(view.headers);
+        let query = pairs(view.query)?;
+        // boto3 moves headers there after it has signed them. One that came as a header, too, goes first.
+        for (name, value) in query.iter().filter(|(name, _)| name.starts_with(HOISTED)) {
+            let value = HeaderValue::from_bytes(value.as_deref().unwrap_or_default().as_bytes());
+            let (Ok(header), Ok(value)) = (HeaderName::try_from(name), value) else {
+                return Err(Error::HeadersNotSigned(name.clone()));
+            };
+            headers.to_mut().entry(header).or_insert(value);
+        }
         if let Some(token) = &self.token {
             // It is signed as a header, also where it is in the query.
             let token = HeaderValue::from_str(token).map_err(|_| Error::InvalidToken)?;
             headers.to_mut().insert(TOKEN, token);
         }
-        let view = &RequestView {
-            headers: &headers,
-            ..*view
-        };
+        Ok(headers)
+    }
+
+    /// The method, three headers of which `Expires` replaces the date, all `x-amz-*` headers, and
+    /// the path with the parameters that are signed.
+    fn signed_text(&self, view: &RequestView<'_>, bucket: Option<&str>) -> Result<Vec<u8>, Error> {
         let header = |name: &str| view.headers.get(name).map_or(&b""[..], |v| v.as_bytes());
         let mut text = Vec::with_capacity(256);
         for line in [
@@ -176,7 +193,7 @@ impl LinkClaim {
             text.push(b'\n');
         }
         let mut names: Vec<&str> = view.headers.keys().map(|name| name.as_str()).collect();
-        names.retain(|name| name.starts_with("x-amz-"));
+        names.retain(|name| name.starts_with(HOISTED));
         names.sort_unstable();
         for name in names {
             text.extend_from_slice(name.as_bytes());
@@ -202,14 +219,12 @@ impl LinkClaim {
 }
 
 /// The parameters that are signed. One that is neither signed nor harmless is refused, else whoever
-/// has a link could ask for something else with it; so is a hoisted header, unless it came as a
-/// header, too, which is signed and goes first.
+/// has a link could ask for something else with it.
 fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
     let mut signed = pairs(view.query)?;
     for (name, _) in &signed {
         let known = SIGNED.contains(&name.as_str()) || UNSIGNED.contains(&name.as_str());
-        let repeated = name.starts_with("x-amz-") && view.headers.contains_key(name.as_str());
-        if !known && !repeated {
+        if !known && !name.starts_with(HOISTED) {
             return Err(Error::HeadersNotSigned(name.clone()));
         }
     }

@@ -123,7 +123,7 @@ pub fn with_hoisted<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Header
         "x-amz-sdk-checksum-algorithm",
     ];
     let mut headers = Cow::Borrowed(headers);
-    if !query.has("X-Amz-Signature") {
+    if !query.has("X-Amz-Signature") && !query.has("Signature") {
         return headers;
     }
     for (name, value) in query.pairs() {
@@ -133,7 +133,8 @@ pub fn with_hoisted<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Header
         }
         let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(lower.as_bytes()),
-            HeaderValue::from_bytes(value.as_bytes()),
+            // Space around it is not signed in V2.
+            HeaderValue::from_bytes(value.as_bytes().trim_ascii()),
         ) else {
             continue;
         };

@@ -105,15 +105,20 @@ fn nothing_is_added_to_a_link() {
     assert_eq!(boto("PUT", &put, &[]), Ok(()));
     for more in [
         "legal-hold",
-        "x-amz-copy-source=%2Fother%2Fkey",
+        "X-Amz-Copy-Source=%2Fother%2Fkey",
         "X%2DAmz%2DSignature=0",
-        "x%2damz%2dcopy-source=%2Fother%2Fkey",
+        "x-amz-meta-a=%0A",
     ] {
         let answer = boto("PUT", &format!("{put}&{more}"), &[]);
         assert!(matches!(answer, Err(Error::HeadersNotSigned(_))), "{more}");
     }
     for (more, error) in [
         ("X-Amz-Signature=0", Error::SeveralCredentials),
+        ("x-amz-copy-source=%2Fother%2Fkey", Error::SignatureMismatch),
+        (
+            "x%2damz%2dcopy-source=%2Fother%2Fkey",
+            Error::SignatureMismatch,
+        ),
         (
             "Expires=9999999999",
             Error::QueryMalformed("a parameter came twice"),
