@@ -173,3 +173,26 @@ def a_key_server_may_show_the_certificate_that_openssl_makes_in_one_step():
             node.use(settings)
             node.key("create", "main")
             node.works()
+
+
+@check
+def a_copy_to_itself_brings_an_object_under_the_encryption_that_holds_now():
+    with Server(drives=1, variables={"SARSEN_KMS_AUTO_ENCRYPTION": "off"}) as server:
+        s3, at = server.client(), {"Bucket": server.bucket(), "Key": "k"}
+
+        def copied():
+            s3.copy_object(CopySource=at, **at)
+            got = s3.get_object(**at)
+            return got["Body"].read(), got.get("ServerSideEncryption")
+
+        s3.put_object(Body=CANARY, **at)
+        refused("InvalidRequest", s3.copy_object, CopySource=at, **at)
+        restart(server, {"SARSEN_KMS_AUTO_ENCRYPTION": "on"})
+        equal(copied(), (CANARY, "AES256"), "by the server's default")
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]}
+        s3.put_bucket_encryption(Bucket=at["Bucket"], ServerSideEncryptionConfiguration=rules)
+        equal(copied(), (CANARY, "aws:kms"), "by the bucket's")
+        s3.delete_bucket_encryption(Bucket=at["Bucket"])
+        equal(copied(), (CANARY, "AES256"), "without it")
+        restart(server, {"MINIO_KMS_AUTO_ENCRYPTION": "on"})
+        equal(copied(), (CANARY, "aws:kms"), "by MinIO's variable")

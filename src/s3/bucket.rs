@@ -4,8 +4,8 @@ use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use ledger::{Command, Versioning};
 use s3wire::{
-    BucketEncryption, Encryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket,
-    OnBucket, S3Error, TagSet, Tagged,
+    BucketEncryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket, OnBucket,
+    S3Error, TagSet, Tagged,
 };
 use store::Properties;
 use types::{BucketName, Timestamp};
@@ -175,8 +175,8 @@ async fn set_tags(
 
 /// How new objects are encrypted whose clients say nothing.
 pub(crate) fn encryption(door: &Door, op: &OnBucket, call: &Call) -> Result<Answer, S3Error> {
-    let of_all = door.encrypts_all.then_some(BucketEncryption {
-        default: Encryption::Server,
+    let of_all = door.encryption.clone().map(|default| BucketEncryption {
+        default,
         bucket_key: None,
     });
     let encryption = access::encryption_of(&call.bucket(&op.bucket)?).or(of_all);

@@ -18,7 +18,7 @@ use crate::door::{Call, Door};
 use crate::error::of_store;
 use crate::multipart::{PART_MAX, lock_of, number_of, part_checksum, upload_of, wanted};
 use crate::object::{Beginning, ObjectBytes, expect, properties, shown, versioning, with_version};
-use crate::sealing::{self, Sealing};
+use crate::sealing::{self, Lock, Sealing};
 
 /// The largest object that one copy makes (S3 API Reference, `CopyObject`).
 const COPY_MAX: u64 = 5 << 30;
@@ -42,7 +42,7 @@ impl Source {
         door: &Door,
         call: &Call,
         of: &CopySource,
-        cut: impl Fn(&Head) -> Result<ByteRange, S3Error>,
+        cut: impl Fn(&Head, Option<&Lock>) -> Result<ByteRange, S3Error>,
     ) -> Result<Self, S3Error> {
         let action = match of.version {
             None => Action::GetObject,
@@ -65,7 +65,7 @@ impl Source {
             let etag = sealing::shown(door, (bucket.id(), of.key.as_str()), head.etag);
             let etag = etag.to_string();
             of.conditions.check_copy_source(&etag, head.modified)?;
-            let range = cut(&head)?;
+            let range = cut(&head, lock)?;
             if let Some(bytes) = beginning.bytes(found, range, lock).await? {
                 return Ok(Self {
                     properties,
@@ -190,8 +190,9 @@ fn whole(op: &CopyObject, source: &Head, encrypted: bool) -> Result<ByteRange, S
 
 pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<Answer, S3Error> {
     let bucket = call.bucket(&op.bucket)?;
-    let sealed_anew = call.keys.object.is_some() || call.encryption.is_some();
-    let cut = |source: &Head| whole(op, source, sealed_anew);
+    let cut = |source: &Head, lock: Option<&Lock>| {
+        whole(op, source, sealing::is_changed(door, &bucket, call, lock))
+    };
     let source = Source::begin(door, call, &op.source, cut).await?;
     let _pass = door.store.enter(bucket.id());
     door.alive(&op.bucket, bucket.id())?;
@@ -244,7 +245,7 @@ pub(crate) async fn part(door: &Door, op: &UploadPartCopy, call: &Call) -> Resul
     door.alive(&op.bucket, bucket)?;
     let (id, upload) = upload_of(door, bucket, &op.key, &op.upload_id).await?;
     let number = number_of(op.part_number)?;
-    let cut = |source: &Head| part_of(op, source.size);
+    let cut = |source: &Head, _: Option<&Lock>| part_of(op, source.size);
     let source = Source::begin(door, call, &op.source, cut).await?;
     let at = (bucket, &op.key);
     let mut lock = lock_of(door, at, call, &upload).await?;

@@ -46,8 +46,8 @@ pub struct DoorConfig {
     pub domains: Domains,
     /// The keys of encrypted objects.
     pub keyring: Arc<Keyring>,
-    /// Whether objects are encrypted whose clients and buckets do not ask for it.
-    pub encrypts_all: bool,
+    /// How objects are encrypted whose clients and buckets do not ask for it.
+    pub encryption: Option<s3wire::Encryption>,
     /// How long a client may send nothing, or next to nothing, of a body.
     pub body_wait: Duration,
     /// Whether other requests wait for their turn: patience is shorter then.
@@ -62,7 +62,7 @@ pub struct Door {
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) veil: Veil,
-    pub(crate) encrypts_all: bool,
+    pub(crate) encryption: Option<s3wire::Encryption>,
     region: Option<String>,
     pub(crate) domains: Domains,
     body_wait: Duration,
@@ -171,7 +171,7 @@ impl Door {
             store: config.store,
             ledger: config.ledger,
             keyring: config.keyring,
-            encrypts_all: config.encrypts_all,
+            encryption: config.encryption,
             region: config.region,
             domains: config.domains,
             body_wait: config.body_wait,

@@ -145,8 +145,19 @@ pub(crate) async fn new_lock(
 /// Which key of the server's a new object is to have.
 fn wished(door: &Door, bucket: &Bucket, call: &Call) -> Option<Encryption> {
     let of_bucket = || encryption_of(bucket).map(BucketEncryption::wish);
-    let of_all = || door.encrypts_all.then_some(Encryption::Server);
+    let of_all = || door.encryption.clone();
     call.encryption.clone().or_else(of_bucket).or_else(of_all)
+}
+
+/// Whether a copy of an object with this lock changes its encryption: so it does whenever a request or a bucket names one.
+pub(crate) fn is_changed(door: &Door, bucket: &Bucket, call: &Call, had: Option<&Lock>) -> bool {
+    let is_named =
+        call.keys.object.is_some() || call.encryption.is_some() || bucket.encryption.is_some();
+    let stays = matches!(
+        (had.map(|lock| &lock.whose), &door.encryption),
+        (None, None) | (Some(Whose::Server), Some(Encryption::Server))
+    );
+    is_named || !stays
 }
 
 /// The key for new objects of a bucket that are to be encrypted so.

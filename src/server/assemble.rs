@@ -315,7 +315,7 @@ fn front(
                 ledger: Arc::clone(&node.ledger),
                 access: Arc::clone(&node.access),
                 keyring: Arc::clone(&node.keyring),
-                encrypts_all: config.keys.for_all,
+                encryption: config.keys.for_all.clone(),
                 region: config.region.clone(),
                 domains: Domains::new(config.domains.iter().map(String::as_str)),
                 body_wait: config.limits.idle_wait,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kms::{BUILT_IN, NAME_LEN_MAX, ServerConfig, StaticKeys};
+use s3wire::Encryption;
 use seal::OuterKey;
 use types::duration;
 
@@ -23,8 +24,8 @@ pub struct ObjectKeys {
     pub source: &'static str,
     /// How long a bucket key is used before its source is asked for it again.
     pub cache_expiry: Duration,
-    /// Whether objects are encrypted that nobody asks it for.
-    pub for_all: bool,
+    /// How objects are encrypted that nobody asks it for.
+    pub for_all: Option<Encryption>,
     /// Master keys that objects may need, and a node is to start without.
     pub given_up: Vec<String>,
 }
@@ -43,8 +44,13 @@ pub(super) fn read(
     servers: Vec<ServerConfig>,
 ) -> Result<ObjectKeys, Error> {
     let for_all = match settings.value("KMS_AUTO_ENCRYPTION") {
-        Some(setting) => setting.read(switch, "on or off")?,
-        None => true,
+        Some(setting) if !setting.read(switch, "on or off")? => None,
+        // That is what it means there.
+        Some(setting) if setting.name.starts_with("MINIO_") => Some(Encryption::Named {
+            key: None,
+            context: String::new(),
+        }),
+        _ => Some(Encryption::Server),
     };
     let lasting = |text: &str| duration(text).filter(|time| time.as_secs() > 0);
     let cache_expiry = match settings.value("KMS_CACHE_EXPIRY") {
