@@ -48,8 +48,10 @@ def a_static_key_comes_from_the_file_that_minio_names():
         file.write_text(static(2)["SARSEN_KMS_SECRET_KEY"])
         server.stop()
         does_not_start(server, "objects need the master key static/mine#")
-        server.variables = static(1)
+        file.write_text("\n".join(static(number)["SARSEN_KMS_SECRET_KEY"] for number in (2, 1)))
         server.start()
+        equal(s3.get_object(**at)["Body"].read(), CANARY, "with two versions on lines of their own")
+        restart(server, static(1))
         equal(s3.get_object(**at)["Body"].read(), CANARY, "with the same key in a variable")
 
 

@@ -57,7 +57,7 @@ pub(super) fn read(
         Some(setting) => setting.read(lasting, "a duration such as 5m, and at least 1s")?,
         None => CACHE_EXPIRY,
     };
-    let named = match settings.value_or_file("KMS_SECRET_KEY")? {
+    let named = match settings.value_or_part("KMS_SECRET_KEY", |all| all)? {
         Some(setting) => named(&setting)?,
         None => Vec::new(),
     };

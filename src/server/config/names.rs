@@ -76,6 +76,7 @@ const NAMES: &[(&str, Standing)] = &[
     ("KMS_AUTO_ENCRYPTION", Read),
     ("KMS_CACHE_EXPIRY", Read),
     ("KMS_GIVEN_UP", Read),
+    ("KMS_REPLICATE_KEYID", Later),
     ("KMS_SECRET_KEY", Read),
     ("KMS_SECRET_KEY_FILE", Read),
     ("KMS_SOURCE", Read),

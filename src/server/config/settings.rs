@@ -120,14 +120,23 @@ impl<'a> Settings<'a> {
     /// The value of a name, or the first line of the file that `<name>_FILE` tells. The file
     /// wins where it exists: images set both.
     pub(crate) fn value_or_file(&self, name: &str) -> Result<Option<Setting>, Error> {
+        self.value_or_part(name, |text| text.lines().next().unwrap_or_default())
+    }
+
+    /// The same with another part of the file.
+    pub(crate) fn value_or_part(
+        &self,
+        name: &str,
+        part: impl Fn(&str) -> &str,
+    ) -> Result<Option<Setting>, Error> {
         if let Some(mut setting) = self.value(&format!("{name}_FILE"))
             && let Some(text) = self.file(&setting)?
         {
-            let line = text.lines().next().unwrap_or_default().trim();
-            if line.is_empty() {
+            let part = part(&text).trim();
+            if part.is_empty() {
                 return Err(setting.wrong(format!("{} is empty", setting.value)));
             }
-            setting.value = line.to_owned();
+            setting.value = part.to_owned();
             return Ok(Some(setting));
         }
         Ok(self.value(name))
