@@ -12,11 +12,12 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use ledger::{Command, Ledger, LedgerConfig};
 use store::{
-    Census, Complete, Delete, Depth, Expect, ListRequest, ListedUpload, NewUpload, Nobody, Part,
-    Properties, Put, PutPart, Store, UploadsRequest, Versioning,
+    Census, Complete, Delete, Depth, Expect, ListRequest, ListedUpload, ListedVersion, NewUpload,
+    Nobody, Part, Properties, Put, PutPart, Store, UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{
     BucketId, ByteRange, Etag, NodeId, ObjectKey, Order, Slot, StartId, StorageClass, Timestamp,
+    VersionId,
 };
 use upkeep::Follower;
 
@@ -81,6 +82,16 @@ pub(crate) fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).unwrap()
 }
 
+fn list_of(prefix: &str) -> ListRequest {
+    ListRequest {
+        bucket: bucket(),
+        prefix: prefix.to_owned(),
+        after: None,
+        delimiter: None,
+        entries_max: 100,
+    }
+}
+
 /// What is stored: inline and in files, of odd lengths. One more is made of parts.
 const OBJECTS: [(&str, usize); 4] = [
     ("empty", 0),
@@ -88,6 +99,8 @@ const OBJECTS: [(&str, usize); 4] = [
     ("file", 131_073),
     ("again", 777),
 ];
+/// Sizes and seeds of the versions behind a marker, the oldest first.
+const VERSIONS: [(usize, usize); 2] = [(300, 50), (301, 51)];
 const PARTS: [usize; 2] = [2_001, 333];
 /// Shard files that each drive holds of all that: of the large object, of the parts of an object, and of
 /// that of an upload.
@@ -194,7 +207,7 @@ impl Node {
             join_all(puts).await;
         };
         let versions = async {
-            for (size, seed) in [(300, 50), (301, 51)] {
+            for (size, seed) in VERSIONS {
                 let bytes = content(size, seed);
                 self.put("versions", bytes, Versioning::Enabled).await;
             }
@@ -221,7 +234,16 @@ impl Node {
     }
 
     pub(crate) async fn read(&self, what: &str, name: &str, want: &[u8]) {
-        let found = self.store.find(bucket(), &key(name), None).await;
+        self.read_version(what, (name, None), want).await;
+    }
+
+    async fn read_version(
+        &self,
+        what: &str,
+        (name, version): (&str, Option<VersionId>),
+        want: &[u8],
+    ) {
+        let found = self.store.find(bucket(), &key(name), version).await;
         let found = found.unwrap_or_else(|error| panic!("{what}: {name}: {error}"));
         let range = ByteRange::whole(found.head.size);
         let mut pieces = Box::pin(found.stream(range));
@@ -248,19 +270,33 @@ impl Node {
         );
         let gone = self.store.find(bucket(), &key("gone"), None).await.err();
         assert_eq!(gone, Some(store::Error::NoSuchKey), "{what}");
+        self.check_versions(what).await;
         self.check_lists(what).await;
         assert!(self.ledger.view().buckets.contains_key("bucket"), "{what}");
     }
 
-    async fn check_lists(&self, what: &str) {
-        let list = ListRequest {
-            bucket: bucket(),
-            prefix: String::new(),
-            after: None,
-            delimiter: None,
-            entries_max: 100,
+    async fn check_versions(&self, what: &str) {
+        let keys = list_of("versions");
+        let request = VersionsRequest {
+            keys,
+            after_version: None,
         };
-        let page = self.store.list(&list).await;
+        let page = self.store.list_versions(&request).await;
+        let listed = page
+            .unwrap_or_else(|error| panic!("{what}: {error}"))
+            .entries;
+        assert_eq!(listed.len(), VERSIONS.len() + 1, "{what}");
+        for (entry, (size, seed)) in listed.iter().rev().zip(VERSIONS) {
+            let ListedVersion::Version { head, .. } = entry else {
+                panic!("{what}: {entry:?}");
+            };
+            let version = ("versions", Some(head.version));
+            self.read_version(what, version, &content(size, seed)).await;
+        }
+    }
+
+    async fn check_lists(&self, what: &str) {
+        let page = self.store.list(&list_of("")).await;
         let page = page.unwrap_or_else(|error| panic!("{what}: {error}"));
         let names: Vec<&str> = page.entries.iter().map(|entry| entry.name()).collect();
         let want = ["again", "empty", "file", "inline", "parts"];
