@@ -264,3 +264,21 @@ def what_is_not_there_yet_says_so(server):
         answer = refused("NotImplemented", call, Bucket=bucket, **named)
         equal(answer["ResponseMetadata"]["HTTPStatusCode"], 501, call.__name__)
     equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was made")
+
+
+@check
+def bulk_deletes_keep_what_has_another_etag(server):
+    s3 = server.client()
+    bucket = server.bucket(s3)
+    etags = {key: s3.put_object(Bucket=bucket, Key=key, Body=key.encode())["ETag"] for key in ("any", "bare", "plain", "right", "wrong")}
+    asked = [{"Key": "right", "ETag": etags["right"]}, {"Key": "wrong", "ETag": etags["right"]},
+             {"Key": "bare", "ETag": etags["bare"].strip('"')}, {"Key": "any", "ETag": "*"}, {"Key": "plain"}]
+    for quiet, objects, deleted in ((False, asked, ["any", "bare", "plain", "right"]), (True, asked[1:2], [])):
+        done = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
+        equal(sorted(item["Key"] for item in done.get("Deleted", [])), deleted, "Deleted")
+        equal([(item["Key"], item["Code"]) for item in done.get("Errors", [])], [("wrong", "PreconditionFailed")], "Errors")
+        equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["wrong"], "left")
+    equal(s3.get_object(Bucket=bucket, Key="wrong")["Body"].read(), b"wrong", "its bytes")
+    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "wrong", "ETag": etags["wrong"]}]})
+    equal((done["Deleted"], done.get("Errors")), ([{"Key": "wrong"}], None), "with its own")
+    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="wrong")

@@ -7,7 +7,8 @@ import sys
 import time
 
 from damage_checks import fill, verify
-from harness import ROOT, Server, check, soon
+from harness import KIB, ROOT, Server, body, check, equal, soon
+from sse_checks import load_census, opened
 
 HEAL_SECONDS = 120
 PUBLIC = {"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
@@ -18,12 +19,13 @@ def healed(server):
     soon("healed", lambda: server.metric("sarsen_drives_joining") == 0 and server.metric("sarsen_healed") == 1, HEAL_SECONDS)
 
 
-def census(server, drives=None):
-    """The second opinion, which shares no code with the server."""
+def census(server, drives=None, code=0):
+    """The second opinion, which shares no code with the server. Returns its lines."""
     done = subprocess.run([sys.executable, ROOT / "scripts/census", *(drives or server.drives)], env={**os.environ, **server.variables},
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    if done.returncode:
+    if done.returncode != code:
         raise AssertionError(f"census: exit {done.returncode}\n{done.stdout[-3000:]}")
+    return done.stdout.splitlines()
 
 
 def empty(drive):
@@ -110,3 +112,41 @@ def a_drive_put_back_from_a_copy_does_not_vote_before_it_is_rebuilt():
         healed(server)
         server.stop()
         census(server)
+
+
+def flipped(data, at):
+    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1:]
+
+
+@check
+def the_census_names_damage():
+    with Server() as server:
+        s3, bucket = server.client(), server.bucket()
+        for key, size in (("file", 600 * KIB), ("inline", KIB)):
+            s3.put_object(Bucket=bucket, Key=key, Body=body(key, size))
+        server.stop()
+        reader, drive = load_census(), server.drives[2]
+        rows = {row.size: row for row in opened(reader, server)[2].rows.values()}
+        file, inline = rows[600 * KIB], rows[KIB]
+        shard, = drive.glob("shards/*/*")
+        log = drive / f"index/log/{inline.segment:016x}.log"
+        kept = {path: path.read_bytes() for path in (shard, log)}
+        of_file, of_inline = reader.name_of(file), reader.name_of(inline)
+        short_file = f"short: {of_file}: object file {600 * KIB} bytes: rows 4/4, shards 3/4"
+        in_shard = f"damaged: {drive}: shard of {of_file}"
+        for what, path, content, lines in [
+            ("a flipped shard", shard, flipped(kept[shard], 100 * KIB), [short_file, f"{in_shard}: a frame is damaged"]),
+            ("a short shard", shard, kept[shard][:-1], [short_file, f"{in_shard}: not as long as its header says"]),
+            ("a missing shard", shard, None, [short_file, f"{in_shard}: [Errno 2] No such file or directory: '{shard}'"]),
+            ("a flipped frame", log, flipped(kept[log], inline.offset + inline.row_len + 100),
+             [f"short: {of_inline}: object inline {KIB} bytes: rows 4/4, shards 3/4"]),
+            ("a flipped row", log, flipped(kept[log], inline.offset + 100),
+             [f"short: {of_inline}: object inline {KIB} bytes: rows 3/4, shards 3/4", f"damaged: {drive}: row {of_inline}: its hash is wrong"]),
+        ]:
+            if content is None:
+                path.unlink()
+            else:
+                path.write_bytes(content)
+            equal(census(server, code=1), [*lines, f"rows 2, whole 1, lost 0, replaced 0, orphans 0, damage {len(lines) - 1}"], what)
+            path.write_bytes(kept[path])
+        equal(census(server), ["rows 2, whole 2, lost 0, replaced 0, orphans 0, damage 0"], "all undone")

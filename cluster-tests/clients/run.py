@@ -26,6 +26,7 @@ import copy_part_checks  # noqa: E402,F401
 import crash_checks  # noqa: E402,F401
 import damage_checks  # noqa: E402,F401
 import deployment_checks  # noqa: E402,F401
+import drive_checks  # noqa: E402,F401
 import edge_checks  # noqa: E402,F401
 import effect_checks  # noqa: E402,F401
 import flag_checks  # noqa: E402,F401

@@ -131,3 +131,19 @@ def only_the_private_acl_passes(server):
     refused("NoSuchBucket", s3.put_bucket_acl, Bucket="never-made", ACL="private")
     s3.delete_bucket_website(Bucket=bucket)
     refused("NoSuchBucket", s3.delete_bucket_website, Bucket="never-made")
+
+
+@check
+def tags_of_a_bucket_are_deleted_and_no_others(server):
+    s3 = server.client()
+    bucket, other, wanted = server.bucket(s3), server.bucket(s3), tag_set({"of": "bucket"})
+    equal(refused("NoSuchTagSet", s3.get_bucket_tagging, Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 404, "before")
+    s3.put_object(Bucket=bucket, Key="k", Body=b"", Tagging="of=object")
+    for name in (bucket, other):
+        s3.put_bucket_tagging(Bucket=name, Tagging=wanted)
+    equal(s3.get_bucket_tagging(Bucket=bucket)["TagSet"], wanted["TagSet"], "set")
+    for what in ("deleted", "deleted again"):
+        equal(s3.delete_bucket_tagging(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 204, what)
+        equal(refused("NoSuchTagSet", s3.get_bucket_tagging, Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 404, what)
+    equal((s3.get_bucket_tagging(Bucket=other)["TagSet"], tags(s3, bucket, "k")), (wanted["TagSet"], {"of": "object"}), "the others")
+    refused("NoSuchBucket", s3.delete_bucket_tagging, Bucket="never-made")
