@@ -182,6 +182,13 @@ impl LinkClaim {
     /// the path with the parameters that are signed.
     fn signed_text(&self, view: &RequestView<'_>, bucket: Option<&str>) -> Result<Vec<u8>, Error> {
         let header = |name: &str| view.headers.get(name).map_or(&b""[..], |v| v.as_bytes());
+        let is_repeated = |name: &&str| view.headers.get_all(*name).iter().count() > 1;
+        if let Some(name) = ["content-md5", "content-type"]
+            .into_iter()
+            .find(is_repeated)
+        {
+            return Err(Error::HeadersNotSigned(name.to_owned()));
+        }
         let mut text = Vec::with_capacity(256);
         for line in [
             view.method.as_str().as_bytes(),
@@ -235,6 +242,14 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
         out.push(if at == 0 { '?' } else { '&' });
         out.push_str(name);
         if let Some(value) = value {
+            // Values are signed as they are: one must not pass for the parameters behind it, which would then be gone.
+            let mut behind = value
+                .split('&')
+                .skip(1)
+                .filter_map(|pair| pair.split('=').next());
+            if let Some(swallowed) = behind.find(|name| SIGNED.contains(name)) {
+                return Err(Error::HeadersNotSigned(swallowed.to_owned()));
+            }
             out.push('=');
             out.push_str(value);
         }

@@ -108,6 +108,7 @@ fn nothing_is_added_to_a_link() {
         "X-Amz-Copy-Source=%2Fother%2Fkey",
         "X%2DAmz%2DSignature=0",
         "x-amz-meta-a=%0A",
+        "response-content-type=a%26versionId%3D1",
     ] {
         let answer = boto("PUT", &format!("{put}&{more}"), &[]);
         assert!(matches!(answer, Err(Error::HeadersNotSigned(_))), "{more}");
@@ -126,6 +127,15 @@ fn nothing_is_added_to_a_link() {
     ] {
         assert_eq!(boto("PUT", &format!("{put}&{more}"), &[]), Err(error));
     }
+    let twice = boto(
+        "PUT",
+        &put,
+        &[("content-type", ""), ("content-type", "text/html")],
+    );
+    assert!(
+        matches!(twice, Err(Error::HeadersNotSigned(_))),
+        "{twice:?}"
+    );
     let token = [("x-amz-security-token", "t")];
     assert_eq!(boto("PUT", &put, &token), Err(Error::SignatureMismatch));
     for missing in ["&Expires=1797522600", "AWSAccessKeyId=operator"] {
