@@ -167,6 +167,9 @@ impl Rewrapper {
                 pause(began, self.paces.now().recount_duty).await;
             }
         }
+        if !self.is_mine(id) {
+            return Ok(());
+        }
         let odd = self.hear_all(id, job, &mut progress).await?;
         self.end(id, progress, odd).await
     }
