@@ -3,10 +3,11 @@
 import contextlib
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from disks import that_hang
 from fault_checks import logged
-from harness import check, equal, soon
+from harness import KIB, body, check, equal, soon
 from load import IMPATIENT, Load
 from plan import needs
 from repair_checks import census
@@ -59,6 +60,28 @@ def pause(acknowledged, since):
     """The longest time from then until now in which no write was acknowledged."""
     times = sorted([since, *(ended for ended in list(acknowledged) if ended > since), time.monotonic()])
     return max(later - earlier for earlier, later in zip(times, times[1:]))
+
+
+@check
+@needs(3)
+def what_was_just_read_is_read_again_while_disks_hang(plan):
+    with plan.lab() as lab, that_hang(lab.nodes[1]) as disks:
+        node, objects = lab.start().nodes[1], {key: body(key, 300 * KIB) for key in "abcdefgh"}
+        s3, bucket = node.client(**{**IMPATIENT, "read_timeout": 30}), node.bucket()
+
+        def read(key):
+            equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), objects[key], key)
+
+        for key, data in objects.items():
+            s3.put_object(Bucket=bucket, Key=key, Body=data)
+            read(key)
+        for disk in disks[:2]:
+            disk.hang()
+        # Its files are open. A thread that serves requests must not wait for one of them.
+        with ThreadPoolExecutor(len(objects)) as pool:
+            list(pool.map(read, objects))
+        for disk in disks:
+            disk.go_on()
 
 
 @check

@@ -234,13 +234,15 @@ impl ShardFiles {
         len: usize,
     ) -> Option<Bytes> {
         let file = self.open_files.find((data, generation))?;
-        check_len(&file).ok()?;
         offset
             .checked_add(len as u64)
             .filter(|end| *end <= file.frames_len)?;
         let at = offset + HEADER_LEN as u64;
-        self.buffers
-            .read(len, |bytes| read_now(&file.file, bytes, at))
+        let read = self
+            .buffers
+            .read(len, |bytes| read_now(&file.file, bytes, at))?;
+        // Only now: a file system that cannot read without waiting, as FUSE, may wait to tell a length, too.
+        check_len(&file).ok().map(|()| read)
     }
 
     /// Bytes of frames of a published file.
