@@ -40,7 +40,8 @@ pub fn first_touch(ballot: &Ballot, want: Want) -> Touch {
 }
 
 /// The same, where rows of these orders cannot be finished: as many shards were seen as that takes, and
-/// too few of them are good. One that was never committed is then void, as if they had not been seen.
+/// too few of them are good. It is as if they had not been seen: one that was never committed is void, and
+/// until that is proven more answers are needed.
 pub fn first_touch_without(ballot: &Ballot, want: Want, spoilt: &[Order]) -> Touch {
     if !ballot.has_quorum() {
         return Touch::Wait;
@@ -49,10 +50,11 @@ pub fn first_touch_without(ballot: &Ballot, want: Want, spoilt: &[Order]) -> Tou
         Ok(rows) => rows,
         Err(order) => return Touch::Conflict(order),
     };
+    let can_finish =
+        |row: &Seen| row.on.len() >= row.head.finish_quorum() && !spoilt.contains(&row.head.order);
     let mut standings = weigh(&rows);
     for (row, standing) in rows.iter().zip(&mut standings) {
-        let whole = row.on.len() >= row.head.finish_quorum() && !spoilt.contains(&row.head.order);
-        if *standing == Standing::Open && !whole && never_committed(ballot, want, row) {
+        if *standing == Standing::Open && !can_finish(row) && never_committed(ballot, want, row) {
             *standing = Standing::Void;
         }
     }
@@ -64,7 +66,7 @@ pub fn first_touch_without(ballot: &Ballot, want: Want, spoilt: &[Order]) -> Tou
         };
         if candidate.standing == Standing::Open {
             let rival = rival(&rows, &standings, row);
-            return open(ballot, want, rival, &candidate);
+            return open(ballot, want, rival, &candidate, can_finish(rival));
         }
         let version = Decided::from(row);
         versions.push(version);
@@ -126,14 +128,14 @@ fn rival<'a>(rows: &'a [Seen], standings: &[Standing], row: &'a Seen) -> &'a See
 }
 
 /// What to do about a row that is neither committed nor void.
-fn open(ballot: &Ballot, want: Want, row: &Seen, candidate: &Candidate) -> Touch {
+fn open(ballot: &Ballot, want: Want, row: &Seen, candidate: &Candidate, can_finish: bool) -> Touch {
     let covering = ballot.covering(want, row.head.born.min(candidate.born));
     let silent = ballot.voters().without(covering).without(row.on);
     // Alone, a version cannot show what excludes it.
     let narrow = matches!(want, Want::Born(_) | Want::Null) && !candidate.committed;
     if narrow {
         Touch::Widen
-    } else if row.on.len() >= row.head.finish_quorum() {
+    } else if can_finish {
         Touch::Finish {
             head: row.head,
             holders: row.on,
@@ -280,7 +282,7 @@ mod tests {
         silent.failed(3);
         assert_eq!(
             spoilt(&silent),
-            finish,
+            Touch::Wait,
             "the fourth may have it, and its client an answer"
         );
     }

@@ -123,7 +123,7 @@ pub(crate) async fn decide_with(
             }
             Touch::Finish { head, holders } => {
                 match recommit(set, pass, lease, register, &head, holders).await {
-                    Err(Error::Damaged) if !spoilt.contains(&head.order) => spoilt.push(head.order),
+                    Err(Error::Damaged) => spoilt.push(head.order),
                     done => done?,
                 }
             }
