@@ -12,7 +12,6 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::RwLock;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
@@ -25,6 +24,7 @@ use crate::line::{
 };
 use crate::protocol;
 use crate::serve::Session;
+use crate::socket::{BURST_LEN, Socket};
 use crate::wire::node_server::NodeServer;
 
 /// Requests at once on one connection; more wait at the caller.
@@ -147,7 +147,8 @@ impl Host {
 
     /// Serves one connection whose handshake is done under [`crate::Credentials::server`], until it
     /// closes or this is dropped.
-    pub async fn serve(self: Arc<Self>, stream: TlsStream<TcpStream>) {
+    pub async fn serve(self: Arc<Self>, mut stream: TlsStream<Socket>) {
+        stream.get_mut().1.set_buffer_limit(Some(BURST_LEN));
         let certificates = stream.get_ref().1.peer_certificates();
         let Some(from) = certificates.and_then(|chain| node_of(chain.first()?)) else {
             tracing::warn!(node = %self.me, "a connection whose certificate names no node");

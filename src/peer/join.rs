@@ -27,6 +27,7 @@ use tokio_rustls::{TlsConnector, server};
 use zeroize::Zeroizing;
 
 use crate::credentials::{Error, provider};
+use crate::socket::Socket;
 
 const REQUEST_LEN_MAX: usize = 64 * 1024;
 /// An answer may be a copy of the ledger.
@@ -167,7 +168,7 @@ async fn converse(
 /// Answers the one question of a caller that knows the key. The handshake was done under
 /// [`join_server_config`].
 pub async fn host<A: Future<Output = Vec<u8>>>(
-    mut stream: server::TlsStream<TcpStream>,
+    mut stream: server::TlsStream<Socket>,
     key: &JoinKey,
     answer: impl FnOnce(Vec<u8>) -> A,
 ) -> Result<(), JoinError> {
@@ -179,7 +180,7 @@ pub async fn host<A: Future<Output = Vec<u8>>>(
 }
 
 async fn asked(
-    stream: &mut server::TlsStream<TcpStream>,
+    stream: &mut server::TlsStream<Socket>,
     key: &JoinKey,
 ) -> Result<Vec<u8>, JoinError> {
     let session = stream
@@ -305,7 +306,7 @@ mod tests {
         let acceptor = TlsAcceptor::from(join_server_config(JOIN_ALPN).unwrap());
         let hosting = async {
             let (stream, _) = listener.accept().await.unwrap();
-            let stream = acceptor.accept(stream).await.unwrap();
+            let stream = acceptor.accept(crate::socket(stream)).await.unwrap();
             let answer = |mut request: Vec<u8>| async {
                 request.reverse();
                 request

@@ -25,6 +25,7 @@ mod reader;
 mod remote;
 mod serve;
 mod settling;
+mod socket;
 mod stage;
 mod talk;
 #[cfg(test)]
@@ -48,3 +49,4 @@ pub use host::{Answer, Answers, Host, Refusal, Service};
 pub use join::{JoinError, JoinKey, join_server_config};
 pub use mismatch::Mismatches;
 pub use remote::RemoteDrive;
+pub use socket::{BURST_LEN, Socket, socket};

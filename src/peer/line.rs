@@ -23,6 +23,7 @@ use tonic::body::Body;
 
 use crate::mismatch::Mismatches;
 use crate::protocol;
+use crate::socket::{BURST_LEN, Socket, socket};
 use crate::wire::node_client::NodeClient;
 
 /// How long a connection may take to come about.
@@ -184,7 +185,7 @@ async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
     }
 }
 
-type Conversation = Connection<TokioIo<TlsStream<TcpStream>>, Body, TokioExecutor>;
+type Conversation = Connection<TokioIo<TlsStream<Socket>>, Body, TokioExecutor>;
 
 async fn connect(
     target: &Target,
@@ -192,7 +193,11 @@ async fn connect(
 ) -> Result<(SendRequest<Body>, Conversation), Box<dyn StdError + Send + Sync>> {
     let stream = TcpStream::connect(&target.address).await?;
     stream.set_nodelay(true)?;
-    let stream = target.tls.connect(target.name.clone(), stream).await?;
+    let mut stream = target
+        .tls
+        .connect(target.name.clone(), socket(stream))
+        .await?;
+    stream.get_mut().1.set_buffer_limit(Some(BURST_LEN));
     let connected = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)

@@ -61,7 +61,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>) {
         stream.set_nodelay(true).unwrap();
         let (acceptor, host) = (acceptor.clone(), Arc::clone(&host));
         connections.spawn(async move {
-            if let Ok(stream) = acceptor.accept(stream).await {
+            if let Ok(stream) = acceptor.accept(crate::socket(stream)).await {
                 host.serve(stream).await;
             }
         });

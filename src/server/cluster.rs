@@ -25,7 +25,6 @@ use std::time::Duration;
 
 use peer::{Authority, Credentials, Host, JOIN_ALPN, Mismatches, NODE_ALPN, Peers};
 use rustls::ServerConfig;
-use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
@@ -137,7 +136,7 @@ impl Entrance for Gate {
         self.mismatches.note(&from.to_string(), error);
     }
 
-    fn serve(&self, stream: TlsStream<TcpStream>) -> Serving {
+    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving {
         let joins = stream.get_ref().1.alpn_protocol() == Some(JOIN_ALPN);
         let host = self.host.get().filter(|_| !joins);
         if let Some((host, _)) = host {

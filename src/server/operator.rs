@@ -11,7 +11,6 @@ use bytes::Bytes;
 use peer::{Answer, Answers, Host, JoinKey, OPERATOR_ALPN, Service};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use types::NodeId;
 
@@ -123,7 +122,7 @@ impl Entrance for Desk {
         open.then(|| Arc::clone(&self.tls))
     }
 
-    fn serve(&self, stream: TlsStream<TcpStream>) -> Serving {
+    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving {
         let clerk = self.clerk.get().cloned();
         Box::pin(async move {
             let Some(clerk) = clerk else { return };

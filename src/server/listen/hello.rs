@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, s
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsAcceptor};
 
 use super::HEAD_LEN_MAX;
 
@@ -37,7 +37,7 @@ pub(crate) trait Entrance: Send + Sync + 'static {
     fn tls(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>>;
 
     /// Serves a connection whose handshake was done by [`Entrance::tls`].
-    fn serve(&self, stream: TlsStream<TcpStream>) -> Serving;
+    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving;
 
     /// Hears that such a handshake failed.
     fn failed(&self, _from: IpAddr, _error: &io::Error) {}
@@ -98,6 +98,7 @@ pub(super) async fn meet(
     match entered {
         Some((entrance, own)) => {
             let from = hello.io.peer_addr()?.ip().to_canonical();
+            let hello = StartHandshake::from_parts(hello.accepted, peer::socket(hello.io));
             let stream = hello.into_stream(own).await;
             let stream = stream.inspect_err(|error| entrance.failed(from, error))?;
             let known = stream.get_ref().1.peer_certificates().is_some();

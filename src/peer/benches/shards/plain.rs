@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use peer::{Authority, Credentials};
+use peer::{Authority, BURST_LEN, Credentials, Socket, socket};
 use rustls_pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::client::TlsStream as ClientStream;
@@ -21,8 +21,8 @@ pub(crate) fn credentials(node: u64) -> Credentials {
     credentials.expect("a node gets its certificate")
 }
 
-/// Both ends of a connection, from node one to node two.
-pub(crate) async fn connection() -> (ClientStream<TcpStream>, TlsStream<TcpStream>) {
+/// Both ends of a connection, from node one to node two, with the buffers that nodes have.
+pub(crate) async fn connection() -> (ClientStream<Socket>, TlsStream<Socket>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("its number");
     let client = async {
@@ -30,15 +30,21 @@ pub(crate) async fn connection() -> (ClientStream<TcpStream>, TlsStream<TcpStrea
         stream.set_nodelay(true).expect("a socket");
         let name = ServerName::try_from("node-2").expect("a name");
         let connector = TlsConnector::from(credentials(1).client());
-        connector.connect(name, stream).await.expect("a handshake")
+        connector
+            .connect(name, socket(stream))
+            .await
+            .expect("a handshake")
     };
     let server = async {
         let (stream, _) = listener.accept().await.expect("a connection");
         stream.set_nodelay(true).expect("a socket");
         let acceptor = TlsAcceptor::from(credentials(2).server());
-        acceptor.accept(stream).await.expect("a handshake")
+        acceptor.accept(socket(stream)).await.expect("a handshake")
     };
-    tokio::join!(client, server)
+    let (mut client, mut server) = tokio::join!(client, server);
+    client.get_mut().1.set_buffer_limit(Some(BURST_LEN));
+    server.get_mut().1.set_buffer_limit(Some(BURST_LEN));
+    (client, server)
 }
 
 /// That many times the same frame.

@@ -288,7 +288,10 @@ impl Ours {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 stream.set_nodelay(true).expect("a socket");
-                let stream = acceptor.accept(stream).await.expect("a handshake");
+                let stream = acceptor
+                    .accept(peer::socket(stream))
+                    .await
+                    .expect("a handshake");
                 tokio::spawn(Arc::clone(&host).serve(stream));
             }
         });

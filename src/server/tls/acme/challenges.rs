@@ -11,7 +11,6 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::listen::{Entrance, Serving};
@@ -70,7 +69,7 @@ impl Entrance for Challenges {
     }
 
     /// The handshake was all.
-    fn serve(&self, _: TlsStream<TcpStream>) -> Serving {
+    fn serve(&self, _: TlsStream<peer::Socket>) -> Serving {
         Box::pin(async {})
     }
 
