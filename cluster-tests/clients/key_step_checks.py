@@ -5,8 +5,8 @@ import http.client
 import itertools
 import signal
 
-from harness import KIB, USER, Server, body, check, equal, soon
-from rewrap_checks import ask, counts, job, static
+from harness import KIB, USER, Server, body, check, equal
+from rewrap_checks import ask, counts, last_word, static
 from root_checks import ROOT, rotate, works
 
 # Places of `drive/failpoint.rs`, and how many of four drives get past them: a commit is on none, on some, or durable and not known.
@@ -44,9 +44,7 @@ def deaths(server, operation, cuts=CUTS):
 
 def ended_job(server, name=None):
     """The counts of a re-wrap, or of a new one, once it is over."""
-    name = name or ask(server, "POST", "admin/v3/kms/rewrap")["id"]
-    soon("the re-wrap is over", lambda: any(map(job(server, name).get, ("complete", "failed"))))
-    return counts(job(server, name))
+    return counts(last_word(server, name or ask(server, "POST", "admin/v3/kms/rewrap")["id"]))
 
 
 def put(server, path, size):

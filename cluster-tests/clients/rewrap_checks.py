@@ -52,6 +52,12 @@ def job(server, name, **how):
     return ask(server, "GET", "admin/v3/status-job", f"jobId={name}", **how)["LastMetric"]
 
 
+def last_word(server, name, **how):
+    """What is told of a job once it is over."""
+    soon("the re-wrap is over", lambda: any(map(job(server, name, **how).get, ("complete", "failed"))), 120)
+    return job(server, name, **how)
+
+
 def everything(s3, bucket):
     """All that clients see of a bucket."""
     listed = s3.list_object_versions(Bucket=bucket)

@@ -18,12 +18,12 @@ from identity_checks import leader_of
 from key_servers import Bao
 from load import Load
 from plan import needs
-from rewrap_checks import ask, counts, job
+from rewrap_checks import ask, counts, job, last_word
 from root_checks import ROOT, rotate
 from rotation_checks import which_counts
 
-# The body of an answer whose node is killed: no SDK asks for it again.
-CUT = ("failed: ResponseStreamingError", "failed: IncompleteReadError")
+# As boto3's downloads do: five attempts for a body that breaks off, as it does when its node is killed.
+REREADS = 4
 
 
 @contextlib.contextmanager
@@ -42,12 +42,6 @@ def retire(bao):
     """Afterwards only the newest version of the key opens anything."""
     bao("POST", "transit/keys/main/config", min_decryption_version=bao("GET", "transit/keys/main")["data"]["latest_version"])
     time.sleep(1.1)
-
-
-def ended(node, name, **who):
-    """What is told of a job once it is over."""
-    soon("the re-wrap is over", lambda: any(map(job(node, name, **who).get, ("complete", "failed"))), 120)
-    return job(node, name, **who)
 
 
 @check
@@ -79,7 +73,7 @@ def a_rewrap_fails_while_a_node_has_other_keys(plan):
             odd.stop()
             odd.variables["SARSEN_KMS_VAULT_KEY_NAME"] = name
             odd.start()
-            return ended(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"])
+            return last_word(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"])
 
         told = rewrap_with("other")
         equal((told["complete"], told["failed"]), (False, True), "complete and failed, while a node has another key")
@@ -148,7 +142,7 @@ def rewrap_with_a_kill(bao, node, victim, **who):
         victim.kill()
         killed = time.time()
     victim.start()
-    told = ended(node, started, **who)
+    told = last_word(node, started, **who)
     equal((told["complete"], counts(told)[1]), (True, 0), told)
     return done > 0 and datetime.fromisoformat(told["lastUpdate"]).timestamp() > killed
 
@@ -189,8 +183,8 @@ def master_key_and_root_rotate_while_nodes_are_killed(plan):
             for bucket, key in places:
                 equal(sha256(s3.get_object(Bucket=bucket, Key=key)["Body"].read()), want[bucket, key], f"{bucket}/{key}")
 
-        load, bucket = Load({"the name of all": s3}, lab.front.bucket(), f"{plan.seed}/keys"), lab.front.bucket()
-        roots = Roots(lab, dice)
+        load, bucket = Load({"the name of all": s3}, lab.front.bucket(), f"{plan.seed}/keys", rereads=REREADS), lab.front.bucket()
+        roots, first = Roots(lab, dice), list(want)
         with load, contextlib.ExitStack() as undo:
             undo.callback(stop.set)
             uploads = pool.submit(upload_and_copy, s3, bucket, want, stop)
@@ -204,10 +198,10 @@ def master_key_and_root_rotate_while_nodes_are_killed(plan):
                 hits += rewrap_with_a_kill(bao, node, victim, **who)
                 retire(bao)
                 # What is left under a retired key stays unreadable, so the end finds what this does not.
-                verify(dice.sample(list(want), 10))
+                verify(first + dice.sample(list(want), 10))
         print(f"       {uploads.result()} uploads in parts; {roots.made} of {rotations} changes of root were made before their kill, "
               f"{hits} kills hit a re-wrap on its way", flush=True)
         verify(want)
         print(f"       {load.finish()}", flush=True)
-        equal({name: count for name, count in load.counts.items() if name.startswith("failed") and name not in CUT}, {}, "requests that failed")
+        equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
         equal(hits > rotations / 2, True, "most kills hit a re-wrap on its way")

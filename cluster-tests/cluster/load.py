@@ -6,7 +6,7 @@ import threading
 import time
 from collections import Counter
 
-from botocore.exceptions import BotoCoreError, ClientError, ConnectTimeoutError, EndpointConnectionError
+from botocore.exceptions import BotoCoreError, ClientError, ConnectTimeoutError, EndpointConnectionError, IncompleteReadError, ResponseStreamingError
 
 from harness import KIB, MIB, NO_RETRIES
 from history import FOREVER, Event, explain
@@ -26,10 +26,10 @@ class Load:
 
     A request is tried once and its outcome is one of three: what was answered; surely not done, and then not noted; or
     unknown, and then a write may still happen. `clients` are the S3 clients to go through, by name; `refusals` the codes
-    with which a request may be refused."""
+    with which a request may be refused; `rereads` how often a read begins again whose body breaks off."""
 
-    def __init__(self, clients, bucket, seed, refusals=()):
-        self.clients, self.bucket, self.seed, self.refusals = clients, bucket, seed, refusals
+    def __init__(self, clients, bucket, seed, refusals=(), rereads=0):
+        self.clients, self.bucket, self.seed, self.refusals, self.rereads = clients, bucket, seed, refusals, rereads
         self.events, self.counts, self.surprises = [], Counter(), []
         self.acknowledged = [time.monotonic()]
         self.stop, self.threads = threading.Event(), []
@@ -105,11 +105,15 @@ class Load:
         return [(key, "delete", None)], retries(s3.delete_object(Bucket=self.bucket, Key=key))
 
     def read(self, s3, key, _):
-        try:
-            answer = s3.get_object(Bucket=self.bucket, Key=key)
-        except ClientError as error:
-            return absent(error, key)
-        return [(key, "read", hashlib.md5(answer["Body"].read()).hexdigest())], retries(answer)
+        for again in range(self.rereads + 1):
+            try:
+                answer = s3.get_object(Bucket=self.bucket, Key=key)
+                return [(key, "read", hashlib.md5(answer["Body"].read()).hexdigest())], again + retries(answer)
+            except ClientError as error:
+                return absent(error, key)
+            except (IncompleteReadError, ResponseStreamingError):
+                if again == self.rereads:
+                    raise
 
     def head(self, s3, key, _):
         try:
