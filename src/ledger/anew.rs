@@ -43,6 +43,9 @@ pub enum Objection {
     /// Less would be lost.
     #[error("node {0} knows more than this one: stop it, and recover the ledger there")]
     KnowsMore(u64),
+    /// There is nothing to begin with.
+    #[error("this node holds no ledger: recover it on one that does, or restore a backup")]
+    Nothing,
 }
 
 /// What a node says of its ledger.
@@ -139,6 +142,9 @@ impl Remains {
             false => others.get(voter).is_some_and(|met| met.votes),
         };
         let (last, members) = self.machine.last();
+        if members.voter_ids().next().is_none() {
+            return Err(Objection::Nothing);
+        }
         let is_majority =
             |voters: &BTreeSet<u64>| 2 * voters.iter().filter(votes).count() > voters.len();
         if members.get_joint_config().iter().all(is_majority) {

@@ -20,7 +20,7 @@ use crate::command::Command;
 use crate::detour::Detour;
 use crate::error::{Error, ProposeError};
 use crate::mirror::{Mirror, Others};
-use crate::raft::{LogStore, Machine, TypeConfig, is_newcomer, open};
+use crate::raft::{LogStore, Machine, TypeConfig, is_latecomer, is_newcomer, open};
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
 use crate::state::State;
@@ -117,6 +117,8 @@ pub struct Ledger {
     pub(crate) detour: Detour,
     /// Whether this node may have forgotten what it promised: then it has no vote.
     pub(crate) newcomer: AtomicBool,
+    /// Whether it has met a node with a ledger as a newcomer: then it founds none.
+    pub(crate) latecomer: AtomicBool,
     /// Counts those who asked for a barrier.
     barriers: AtomicU64,
     /// How many of them had asked when the last barrier began that was reached.
@@ -150,7 +152,8 @@ impl Ledger {
         let (log, machine) = open(mirror, &records)?;
         let found = log.last();
         let newcomer = !alone && is_newcomer(&records);
-        if newcomer {
+        let latecomer = is_latecomer(&records);
+        if newcomer && !latecomer {
             machine.note_newcomer(true).await?;
         }
         let mut raft_config = raft_config(alone, config.snapshot_every)?;
@@ -189,6 +192,7 @@ impl Ledger {
             live: config.live,
             detour: Detour::default(),
             newcomer: AtomicBool::new(newcomer),
+            latecomer: AtomicBool::new(latecomer),
             barriers: AtomicU64::new(0),
             reached: tokio::sync::Mutex::new(0),
             current: Mutex::new(Instant::now()),

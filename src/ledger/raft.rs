@@ -54,6 +54,8 @@ const SNAPSHOT: &str = "snapshot";
 const ENTRY: &str = "log/";
 /// Holds 1 as long as this node does not know what it may have promised before it lost its records.
 const NEWCOMER: &str = "newcomer";
+/// What that record says of a newcomer that knows of a ledger. Of any other it says 1, and 0 of a node that may vote.
+const LATECOMER: u8 = 2;
 
 fn entry_name(index: u64) -> String {
     format!("{ENTRY}{index:016x}")
@@ -387,9 +389,18 @@ impl Machine {
 
     /// Notes, durably, whether this node may have forgotten what it promised.
     pub(crate) async fn note_newcomer(&self, newcomer: bool) -> Result<(), Error> {
+        self.note(u8::from(newcomer)).await
+    }
+
+    /// The same for a newcomer that has met a node with a ledger.
+    pub(crate) async fn note_latecomer(&self) -> Result<(), Error> {
+        self.note(LATECOMER).await
+    }
+
+    async fn note(&self, standing: u8) -> Result<(), Error> {
         let note = Change {
             name: NEWCOMER.to_owned(),
-            content: Some(vec![u8::from(newcomer)]),
+            content: Some(vec![standing]),
         };
         mirror::write(&self.mirror, &[note], || true)
             .await
@@ -505,8 +516,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
 /// Whether these are the records of a node that may have forgotten what it promised: it has none, or
 /// lost them and did not catch up since.
 pub(crate) fn is_newcomer(records: &Records) -> bool {
-    let noted = records.get(NEWCOMER).is_some_and(|note| *note == [1]);
+    let noted = records.get(NEWCOMER).is_some_and(|note| *note != [0]);
     noted || records.keys().all(|name| name == NEWCOMER)
+}
+
+/// Whether they are those of a newcomer that has met a node with a ledger.
+pub(crate) fn is_latecomer(records: &Records) -> bool {
+    records
+        .get(NEWCOMER)
+        .is_some_and(|note| *note == [LATECOMER])
 }
 
 /// Opens log and state machine on the same records.

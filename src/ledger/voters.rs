@@ -1,5 +1,5 @@
 //! How nodes come to the ledger. Those that have no records found it together if a majority has none,
-//! and no node that answers has any.
+//! and no node that ever answered had any.
 //! A node that comes later, or lost its records, is fed by the leader, and votes only when it holds
 //! what was committed by then: before, it might vote against what it had promised.
 
@@ -109,11 +109,22 @@ impl Ledger {
             return Ok(());
         }
         let founders = self.founders();
-        if founders.contains(&self.node) && matches!(self.meet(&founders).await, Met::Founders) {
-            self.vote_from_now().await?;
-            let members = founders.iter().map(|node| (*node, BasicNode::default()));
-            let founded = self.raft.initialize(members.collect::<BTreeMap<_, _>>());
-            founded.await.map_err(|error| failed(&error))?;
+        if !founders.contains(&self.node) || self.latecomer.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        match self.meet(&founders).await {
+            // Whoever has it may be stopped next, to begin it anew.
+            Met::Ledger => {
+                self.machine.note_latecomer().await?;
+                self.latecomer.store(true, Ordering::SeqCst);
+            }
+            Met::Founders => {
+                self.vote_from_now().await?;
+                let members = founders.iter().map(|node| (*node, BasicNode::default()));
+                let founded = self.raft.initialize(members.collect::<BTreeMap<_, _>>());
+                founded.await.map_err(|error| failed(&error))?;
+            }
+            Met::Few => {}
         }
         Ok(())
     }

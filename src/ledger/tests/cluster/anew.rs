@@ -106,6 +106,38 @@ async fn a_survivor_begins_anew_and_all_others_join_it() {
     assert!(created.as_u64() > last.as_u64(), "epochs grow");
 }
 
+#[tokio::test]
+async fn empty_nodes_that_met_a_survivor_found_no_ledger_while_it_is_stopped() {
+    let cluster = Cluster::form(3).await;
+    let leader = cluster.leader().await;
+    let [other, survivor] = cluster.others(&[leader])[..] else {
+        panic!("three nodes");
+    };
+    let made = cluster.ledger(survivor).propose(create("old")).await;
+    made.unwrap();
+    for node in [leader, other] {
+        cluster.crash(node).await;
+        cluster.wipe(node);
+    }
+    for node in [leader, other] {
+        cluster.start(node).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    for node in 1..=3 {
+        cluster.crash(node).await;
+    }
+    assert_eq!(cluster.recover(other).await, Err(Objection::Nothing));
+    for node in [leader, other] {
+        cluster.start(node).await;
+    }
+    let founded = cluster.ledger(other).ready(Duration::from_secs(3)).await;
+    assert!(founded.is_err(), "a second ledger");
+    let generation = cluster.recover(survivor).await.unwrap();
+    cluster.start(survivor).await;
+    joined(&cluster, &[1, 2, 3], generation, "all").await;
+    assert!(cluster.ledger(other).view().buckets.contains_key("old"));
+}
+
 /// Nobody can know that a majority is lost: one that was only cut off must not go on beside the new ledger.
 #[tokio::test]
 async fn a_majority_that_was_cut_off_gives_its_ledger_up() {
