@@ -50,7 +50,7 @@ const LEASE: Duration = Duration::from_millis(800);
 /// A node as the ledger must know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Where it is; for people.
+    /// Its host and port.
     pub address: String,
     /// The pools in which it has drives.
     pub pools: BTreeSet<u16>,

@@ -69,8 +69,7 @@ impl Ledger {
         let first = self.nodes.values().flat_map(|node| &node.pools).min();
         let founds = |node: &NodeConfig| first.is_none_or(|first| node.pools.contains(first));
         let founders = self.nodes.iter().filter(|(_, node)| founds(node));
-        let founders = founders.map(|(node, _)| *node);
-        founders.take(VOTERS_MAX).collect()
+        spread(founders).into_iter().take(VOTERS_MAX).collect()
     }
 
     /// Whether a node has drives in a pool that has begun.
@@ -82,16 +81,16 @@ impl Ledger {
     }
 
     /// The nodes that may vote from now on: not those that only have pools which are emptied, since they may leave.
-    fn candidates(&self) -> BTreeSet<u64> {
+    fn candidates(&self) -> Vec<u64> {
         let state = self.view();
         let stays = |pool: &u16| state.has_pool(*pool) && !state.pools.drained.contains(pool);
         let stay = self
             .nodes
             .iter()
             .filter(|(_, node)| node.pools.iter().any(stays));
-        let stay: BTreeSet<u64> = stay.map(|(node, _)| *node).collect();
+        let stay = spread(stay);
         if stay.is_empty() {
-            self.founders()
+            self.founders().into_iter().collect()
         } else {
             stay
         }
@@ -207,16 +206,32 @@ impl Ledger {
     }
 }
 
-/// Who votes from now on: the voters that may go on, and with them candidates that `learned` enough. Nobody gives up his
+/// Nodes in the order in which they get votes: the first of each host, then the second, so that a host that fails takes few along.
+fn spread<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -> Vec<u64> {
+    let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
+    let rank = |(node, config): (&u64, &'a NodeConfig)| {
+        let host = config.address.rsplit_once(':').map_or("", |(host, _)| host);
+        let count = hosts.entry(host).or_default();
+        *count += 1;
+        (*count, *node)
+    };
+    let ranked: BTreeSet<(usize, u64)> = nodes.map(rank).collect();
+    ranked.into_iter().map(|(_, node)| node).collect()
+}
+
+/// Who votes from now on: the voters that may go on, and with them the first candidates that `learned` enough. Nobody gives up his
 /// vote before most of those have one that are to vote in the end.
 fn next_voters(
     voters: &BTreeSet<u64>,
-    candidates: &BTreeSet<u64>,
+    candidates: &[u64],
     learned: impl Fn(&u64) -> bool,
 ) -> BTreeSet<u64> {
-    let mut next: BTreeSet<u64> = voters.intersection(candidates).copied().collect();
+    let mut next: BTreeSet<u64> = voters.clone();
+    next.retain(|node| candidates.contains(node));
     let free = VOTERS_MAX.saturating_sub(next.len());
-    let others = candidates.difference(voters).filter(|node| learned(node));
+    let others = candidates
+        .iter()
+        .filter(|node| !voters.contains(node) && learned(node));
     next.extend(others.take(free));
     let most = 2 * next.len() > candidates.len().min(VOTERS_MAX);
     if most || next.is_superset(voters) {
@@ -231,24 +246,45 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_host_of_three_has_most_votes() {
+        let node = |node: u64| {
+            let address = format!("host{}:{}", (node - 1) / 4, 9000 + node);
+            let pools = [0].into();
+            (node, NodeConfig { address, pools })
+        };
+        let nodes: BTreeMap<u64, NodeConfig> = (1..=12).map(node).collect();
+        let voters = next_voters(&[1].into(), &spread(nodes.iter()), |_| true);
+        assert_eq!(voters, [1, 2, 3, 5, 6, 9, 10].into());
+    }
+
+    #[test]
     fn votes_go_over_to_the_nodes_that_stay() {
         let set = |nodes: std::ops::RangeInclusive<u64>| nodes.collect::<BTreeSet<u64>>();
         let all = |_: &u64| true;
         assert_eq!(
-            next_voters(&set(1..=1), &set(1..=4), |node| *node < 3),
+            next_voters(&set(1..=1), &Vec::from_iter(1..=4), |node| *node < 3),
             set(1..=2)
         );
-        assert_eq!(next_voters(&set(1..=4), &set(1..=9), all), set(1..=7));
-        assert_eq!(next_voters(&set(1..=7), &set(1..=9), all), set(1..=7));
-        assert_eq!(next_voters(&set(1..=7), &set(5..=8), all), set(5..=8));
+        assert_eq!(
+            next_voters(&set(1..=4), &Vec::from_iter(1..=9), all),
+            set(1..=7)
+        );
+        assert_eq!(
+            next_voters(&set(1..=7), &Vec::from_iter(1..=9), all),
+            set(1..=7)
+        );
+        assert_eq!(
+            next_voters(&set(1..=7), &Vec::from_iter(5..=8), all),
+            set(5..=8)
+        );
         let none = |_: &u64| false;
         assert_eq!(
-            next_voters(&set(1..=7), &set(6..=9), none),
+            next_voters(&set(1..=7), &Vec::from_iter(6..=9), none),
             set(1..=7),
             "too few are ready"
         );
         assert_eq!(
-            next_voters(&set(1..=4), &set(3..=8), |node| *node < 7),
+            next_voters(&set(1..=4), &Vec::from_iter(3..=8), |node| *node < 7),
             set(3..=6)
         );
     }
