@@ -47,7 +47,10 @@ def a_backup_of_serving_nodes_is_restored(plan):
         stored, backup = [fill(first, 20)], first.home / "ledger.backup"
         refuses("another root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x")
         equal(backup.exists(), False, "a file without a backup")
+        at, tags = {"Bucket": stored[0][0]}, [{"Key": "in", "Value": "the backup"}]
+        last.s3.put_bucket_tagging(Tagging={"TagSet": tags}, **at)
         ledger(first, "backup", f"http://{last.address}", backup)
+        first.s3.delete_bucket_tagging(**at)
         refuses("exists", first, "backup", last.address, backup)
         whole = backup.read_bytes()
         equal(stored[0][0].encode() in whole, False, "a bucket's name is to be read in the backup")
@@ -67,6 +70,7 @@ def a_backup_of_serving_nodes_is_restored(plan):
         print(ledger(first, "restore", backup).strip(), flush=True)
         lab.start()
         serves(lab, stored, "restored")
+        equal(last.s3.get_bucket_tagging(**at)["TagSet"], tags, "a setting that was deleted after the backup")
         lab.healed()
 
 

@@ -204,7 +204,17 @@ impl State {
         if known.deployment == self.deployment {
             self.seats.clone_from(&known.seats);
             self.keys.clone_from(&known.keys);
-            self.buckets.extend(known.buckets.clone());
+            for (name, now) in &known.buckets {
+                match self
+                    .buckets
+                    .get_mut(name)
+                    .filter(|then| then.id() == now.id())
+                {
+                    // Versions that were made since must stay within reach.
+                    Some(then) => then.versioning = now.versioning,
+                    None => drop(self.buckets.insert(name.clone(), now.clone())),
+                }
+            }
             self.pools.clone_from(&known.pools);
             return self;
         }
@@ -222,6 +232,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Versioning;
     use crate::command::Command;
     use crate::state::Seat;
 
@@ -259,6 +270,17 @@ mod tests {
         };
         state.seats.insert((0, 0, 0), seat);
         state
+    }
+
+    #[test]
+    fn a_bucket_gets_its_settings_back_and_keeps_its_versioning() {
+        let mut backup = state(&[("same", 2)], "drive");
+        let mut known = backup.clone();
+        backup.set("same", |it| it.quota = Some(9)).unwrap();
+        let enabled = Versioning::Enabled;
+        known.set("same", |it| it.versioning = enabled).unwrap();
+        let bucket = &backup.restored(&known).buckets["same"];
+        assert_eq!((bucket.quota, bucket.versioning), (Some(9), enabled));
     }
 
     #[test]
