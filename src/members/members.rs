@@ -51,6 +51,8 @@ pub struct Members {
     seen: Arc<Seen>,
     gossip: Mutex<Option<ChitchatHandle>>,
     heart: AbortHandle,
+    /// Ends with the protocol.
+    watcher: AbortHandle,
 }
 
 /// What this node sees, and how often that has changed.
@@ -78,7 +80,7 @@ impl Members {
         let gossip = spawn_chitchat(config, Vec::new(), &wire).await;
         let gossip = gossip.map_err(|error| Error::Protocol(error.to_string()))?;
         let ended = gossip.termination_watcher();
-        tokio::spawn(async move {
+        let watcher = tokio::spawn(async move {
             if let Err(error) = ended.await {
                 error!(%error, "gossip ended: this node looks dead to the others");
             }
@@ -106,11 +108,12 @@ impl Members {
             seen,
             gossip: Mutex::new(Some(gossip)),
             heart: tokio::spawn(heart.run()).abort_handle(),
+            watcher: watcher.abort_handle(),
         }))
     }
 
     /// Takes what another node's [`Post`] sent. Never waits. What is malformed, longer than 64 KiB,
-    /// of a stranger or of another cluster is refused and counted.
+    /// of a stranger, of another cluster, or tells of a process that cannot be, is refused and counted.
     pub fn receive(&self, from: NodeId, message: Bytes) {
         self.inbox.receive(from, &message);
     }
@@ -133,6 +136,11 @@ impl Members {
     /// Counts the changes of [`Members::view`].
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.seen.changes.subscribe()
+    }
+
+    /// Whether the protocol has ended. Then all others look dead here, and this node does there.
+    pub fn has_ended(&self) -> bool {
+        self.watcher.is_finished()
     }
 
     /// How many messages were refused.

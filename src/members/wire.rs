@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
-use chitchat::{ChitchatMessage, Deserializable, Serializable};
+use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::debug;
@@ -23,6 +23,10 @@ const INBOX_MESSAGES_MAX: usize = 256;
 /// The upper half of all made-up addresses: `fd00::/64`.
 const NETWORK: u128 = 0xfd00 << 112;
 const PORT: u16 = 1;
+/// Magic number, version and kind, with which each message begins.
+const HEAD_LEN: usize = 4;
+/// No process lives to count so far. Who believed it would hear nothing new of that one any more.
+const HEARTBEAT_MAX: u64 = 1 << 48;
 
 /// Takes messages to other nodes, best effort. It never waits, and what it cannot send it drops.
 pub trait Post: Send + Sync + 'static {
@@ -94,22 +98,45 @@ impl Inbox {
         self.refused.load(Ordering::Relaxed)
     }
 
-    fn read(&self, from: NodeId, mut message: &[u8]) -> Result<ChitchatMessage, &'static str> {
+    fn read(&self, from: NodeId, message: &[u8]) -> Result<ChitchatMessage, &'static str> {
         if !self.nodes.contains(&from) {
             return Err("from a stranger");
         }
         if message.len() > MESSAGE_LEN_MAX {
             return Err("too long");
         }
-        let read = ChitchatMessage::deserialize(&mut message).map_err(|_| "not gossip")?;
+        let mut rest = message;
+        let read = ChitchatMessage::deserialize(&mut rest).map_err(|_| "not gossip")?;
         match &read {
-            _ if !message.is_empty() => Err("more than a message"),
+            _ if !rest.is_empty() => Err("more than a message"),
             ChitchatMessage::Syn { cluster_id, .. } if *cluster_id != self.cluster => {
                 Err("of another cluster")
+            }
+            ChitchatMessage::Syn { .. } | ChitchatMessage::SynAck { .. } => {
+                check_digest(message).map(|()| read).ok_or("poisoned")
             }
             _ => Ok(read),
         }
     }
+}
+
+/// Passes a message whose digest, which comes first, tells only of processes that there can be. The protocol keeps whatever
+/// a digest names, and does not show what is in one.
+fn check_digest(message: &[u8]) -> Option<()> {
+    let rest = &mut message.get(HEAD_LEN..)?;
+    for _ in 0..u16::deserialize(rest).ok()? {
+        let id = ChitchatId::deserialize(rest).ok()?;
+        if *id.node_id != node(id.gossip_advertise_addr)?.to_string() {
+            return None;
+        }
+        let heartbeat = u64::deserialize(rest).ok()?;
+        if heartbeat >= HEARTBEAT_MAX {
+            return None;
+        }
+        // Two versions follow. An honest node repeats those that it was told, so they speak against nobody.
+        *rest = rest.get(16..)?;
+    }
+    Some(())
 }
 
 /// A transport with one socket, which is opened once.

@@ -44,7 +44,7 @@ pub(crate) enum Phase {
     Starting,
     /// It serves.
     Serving,
-    /// It refuses requests: it was cut off for too long to know who may do what.
+    /// It refuses requests: it was cut off for too long to know who may do what. Or its gossip has ended.
     Stale,
     /// It was told to stop, and finishes what is in flight.
     Draining,

@@ -216,9 +216,10 @@ impl ThisNode {
 
 impl Node for ThisNode {
     fn health(&self) -> HealthView {
+        let members = self.colleagues.as_ref().map(Colleagues::members);
         let phase = if *self.draining.borrow() {
             Phase::Draining
-        } else if self.access.check_age().is_err() {
+        } else if self.access.check_age().is_err() || members.is_some_and(Members::has_ended) {
             Phase::Stale
         } else {
             Phase::Serving

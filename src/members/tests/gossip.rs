@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat::{ChitchatId, Serializable};
 use members::{DriveFact, Facts, Member, Members, Post};
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
@@ -220,7 +221,16 @@ async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
     // Magic number, version, kind (an empty delta), end of it.
     let good = Bytes::from_static(&[0x53, 0xb0, 0, 2, 0]);
     let foreign = b"\x53\xb0\0\0\0\0\x05\0other";
+    // An answer with a digest of one process at the address of node 2, and an empty delta.
+    let digest = |name: String, heartbeat: u64| {
+        let mut message = vec![0x53, 0xb0, 0, 1, 1, 0];
+        ChitchatId::new(name, 7, "[fd00::2]:1".parse().unwrap()).serialize(&mut message);
+        message.extend([heartbeat, 0, 0].into_iter().flat_map(u64::to_le_bytes));
+        message.push(0);
+        Bytes::from(message)
+    };
     members.receive(friend, good.clone());
+    members.receive(friend, digest(friend.to_string(), 5));
     assert_eq!(members.refused(), 0);
     let bad = [
         (stranger, good.clone()),
@@ -228,6 +238,8 @@ async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
         (friend, Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")),
         (friend, Bytes::from_static(foreign)),
         (friend, good.slice(..4)),
+        (friend, digest(friend.to_string(), u64::MAX)),
+        (friend, digest("x".repeat(40_000), 5)),
         (friend, [&good[..], b"x"].concat().into()),
         (friend, [&good[..], &[0; 64 << 10]].concat().into()),
     ];
@@ -237,6 +249,10 @@ async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
         refused += 1;
         assert_eq!(members.refused(), refused);
     }
+    assert!(!members.has_ended());
+    members.stop().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(members.has_ended());
     let stranger = Link {
         from: stranger,
         network,

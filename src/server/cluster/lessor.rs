@@ -35,8 +35,9 @@ fn in_use(formed: &Formed, state: &State) -> BTreeSet<NodeId> {
 
 /// The processes that may hold slots.
 fn serving(members: &Members, nodes: &BTreeSet<NodeId>, applied: u64) -> Vec<Holder> {
-    let follows =
-        |facts: &Facts| facts.unheard_s <= UNHEARD_S_MAX || facts.applied + LAG_MAX >= applied;
+    let follows = |facts: &Facts| {
+        facts.unheard_s <= UNHEARD_S_MAX || facts.applied >= applied.saturating_sub(LAG_MAX)
+    };
     let mut serving: Vec<Holder> = members
         .living()
         .filter(|member| member.facts.serves && nodes.contains(&member.node))
