@@ -5,7 +5,7 @@ import subprocess
 import sys
 import time
 
-from harness import check, equal
+from harness import check, equal, soon
 from lab import PORTS, Lab
 from plan import needs
 
@@ -38,6 +38,17 @@ def links_are_cut_each_way_and_healed():
         ]:
             fault()
             equal([hears(speaker, listener) for speaker, listener in pairs], want, what)
+
+
+@check
+@needs(3)
+def a_node_that_is_cut_off_is_not_ready():
+    with Lab(4, 4, network=True) as lab:
+        odd = lab.start().nodes[-1]
+        lab.network.part([odd], lab.others(odd))
+        soon("it says so", lambda: not odd.is_ready(), 30)
+        equal([node.is_ready() for node in lab.others(odd)], [True] * 3, "the others are ready")
+        lab.mend()
 
 
 def writes_around_a_cut(size, ends):

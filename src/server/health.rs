@@ -93,7 +93,7 @@ impl SetHealth {
 
     /// Whether requests are worth sending: what is new, or rebuilt already, is served.
     fn answers(&self) -> bool {
-        self.online >= self.read_quorum()
+        self.online >= self.read_quorum() && self.voting() >= self.geometry.read_quorum()
     }
 
     /// Whether the set could be read and written without this node.
@@ -318,6 +318,6 @@ mod tests {
         assert_eq!(of(16, 4, 4), [200, 200, 200, 200, 200], "this one is new");
         assert_eq!(of(15, 0, 0), [200, 200, 200, 412, 200], "a drive is away");
         assert_eq!(of(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
-        assert_eq!(of(12, 5, 0), [200, 200, 503, 412, 503], "too few votes");
+        assert_eq!(of(12, 5, 0), [200, 503, 503, 412, 503], "too few votes");
     }
 }
