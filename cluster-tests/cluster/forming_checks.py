@@ -274,6 +274,7 @@ def a_drive_of_another_store_is_refused_and_left_alone(lab):
         before = files(drive)
         node.start()
         says(node, f"{drive}.*(deployment|store)")
+        says(lab.nodes[0], "another node has a drive that is offline.*another deployment")
         serves(lab, stored, f"{node} has a foreign drive")
         node.stop()
         equal(files(drive) == before, True, "the foreign drive is as it was")

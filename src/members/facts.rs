@@ -59,6 +59,9 @@ pub struct DriveFact {
     pub drive: String,
     /// How it does, in a word.
     pub state: String,
+    /// Why it is offline, if it is.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub why: String,
     /// Its size in bytes.
     pub total: u64,
     /// How many bytes are free.

@@ -10,6 +10,8 @@ use crate::this_node::online;
 
 /// Drives that vote say so by one of these words.
 const VOTING: [&str; 3] = ["online", "full", "read-only"];
+/// Characters of a reason that are told: gossip carries little.
+const WHY_LEN_MAX: usize = 160;
 
 /// Whether a drive votes, as its node says.
 pub(crate) fn votes(drive: &DriveFact) -> bool {
@@ -25,6 +27,10 @@ pub(crate) fn clock_ms() -> u64 {
 /// How a drive of this node fares.
 pub(crate) fn drive_fact(seat: &Seat) -> DriveFact {
     let (identity, status) = (seat.identity(), seat.status());
+    let why = match &status {
+        Status::Offline(why) => why.chars().take(WHY_LEN_MAX).collect(),
+        _ => String::new(),
+    };
     let state = match status {
         Status::Online => "online",
         Status::Joining => "joining",
@@ -40,6 +46,7 @@ pub(crate) fn drive_fact(seat: &Seat) -> DriveFact {
         place: identity.place,
         drive: identity.drive.to_string(),
         state: state.to_owned(),
+        why,
         total: stats.disk_total,
         free: stats.disk_free,
         used: stats.entries > 0,

@@ -1,5 +1,6 @@
 //! What binds a node to the others as long as it serves, and how it takes its leave.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use peer::{Host, Peers};
 use placement::Holder;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
+use types::NodeId;
 
 use crate::cluster::Place;
 use crate::cluster::clocks::Clocks;
@@ -90,12 +92,29 @@ impl Voice {
 
     pub(crate) async fn speak(self: Arc<Self>) {
         let mut ticks = interval(SAY_EVERY);
-        let mut clocks = Clocks::default();
+        let (mut clocks, mut offline) = (Clocks::default(), BTreeSet::new());
         loop {
             ticks.tick().await;
             self.say();
             clocks.compare(self.formed.me, &self.members);
+            let now = self.offline_elsewhere();
+            for (node, (pool, set, place), why) in now.difference(&offline) {
+                tracing::warn!(%node, pool, set, place, why, "another node has a drive that is offline");
+            }
+            offline = now;
         }
+    }
+
+    /// The drives of which other nodes that serve say so, by their seats, and why.
+    fn offline_elsewhere(&self) -> BTreeSet<(NodeId, (u16, u16, u8), String)> {
+        let mut offline = BTreeSet::new();
+        let others = self.members.living().filter(|it| it.node != self.formed.me);
+        for member in others.filter(|it| it.facts.serves) {
+            let drives = member.facts.drives.into_iter();
+            let drives = drives.filter(|drive| !drive.why.is_empty());
+            offline.extend(drives.map(|it| (member.node, (it.pool, it.set, it.place), it.why)));
+        }
+        offline
     }
 }
 
