@@ -60,9 +60,9 @@ impl Store {
     }
 
     /// Waits until this was told what the ledger knows, where somebody tells it as it comes
-    /// ([`Holders::catch_up`](crate::Holders::catch_up)).
-    pub async fn catch_up(&self) {
-        self.holders.catch_up().await;
+    /// ([`Holders::catch_up`](crate::Holders::catch_up)). `false` if that takes too long.
+    pub async fn catch_up(&self) -> bool {
+        self.holders.catch_up().await
     }
 
     /// Has a drive that was admitted refuse all that is older than its admission, before it is asked

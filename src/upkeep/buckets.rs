@@ -44,6 +44,9 @@ pub async fn delete_bucket(
     };
     let since = ledger.propose(begin).await?.as_u64();
     let found = async {
+        if !store.catch_up().await {
+            return Err(store::Error::Unavailable("this node lags behind the ledger").into());
+        }
         // Requests that saw the bucket alive are still under way; what they write is found.
         store.drain(id).await?;
         check_empty(store, id).await
@@ -123,8 +126,8 @@ pub async fn answer_errand(
     {
         return Err("the bucket takes no objects");
     }
-    // A holder that lags would take the next write.
-    if errand.drains() && ledger.barrier().await.is_err() {
+    // A holder that lags would take the next write, or answer for slots that it has lost.
+    if errand.drains() && !store.catch_up().await {
         return Err("this node may not know that the bucket is closed");
     }
     Ok(store.answer(errand).await)
