@@ -34,6 +34,8 @@ pub(crate) struct Node {
     pub(crate) address: String,
     /// How long it took to say how its drives fare, unless it did not.
     pub(crate) ping: Mutex<Option<Duration>>,
+    /// Why it would not say so, if it speaks another protocol.
+    refusal: Mutex<Option<String>>,
     /// For small requests.
     pub(crate) calls: Line,
     /// Those that need no answer.
@@ -64,6 +66,7 @@ impl Node {
             id,
             address: address.to_owned(),
             ping: Mutex::default(),
+            refusal: Mutex::default(),
             calls: line(Load::Calls),
             told: Mutex::default(),
             talk: Talk::default(),
@@ -114,8 +117,25 @@ impl Node {
     }
 
     fn lost(&self) {
-        let why = format!("node {} does not answer", self.id);
+        let why = match &*self.refusal.lock() {
+            Some(refusal) => format!("node {} refuses this one: {refusal}", self.id),
+            None => format!("node {} does not answer", self.id),
+        };
         self.seats().iter().for_each(|seat| seat.lost(&why));
+    }
+
+    /// Says once that it speaks another protocol.
+    fn note_refusal(&self, error: Option<&Status>) {
+        let refused = error.filter(|error| error.code() == tonic::Code::FailedPrecondition);
+        let why = refused.map(|refused| refused.message().to_owned());
+        let before = std::mem::replace(&mut *self.refusal.lock(), why.clone());
+        match (error, why) {
+            (_, Some(why)) if before.is_none() => {
+                tracing::error!(node = %self.id, why, "another node refuses this one");
+            }
+            (Some(error), None) => tracing::debug!(node = %self.id, %error, "drives not told"),
+            _ => {}
+        }
     }
 
     /// Asks how the drives fare. `false` without an answer.
@@ -125,9 +145,7 @@ impl Node {
         let ask = async {
             let mut client = self.calls.client().await.ok()?;
             let answer = client.drives(wire::DrivesRequest {}).await;
-            let answer = answer.inspect_err(|refused| {
-                tracing::debug!(node = %self.id, %refused, "drives not told");
-            });
+            self.note_refusal(answer.as_ref().err());
             Some(answer.ok()?.into_inner())
         };
         let began = Instant::now();

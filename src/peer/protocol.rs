@@ -1,29 +1,32 @@
-//! The version that both ends of a request must speak.
+//! The versions of the protocol that a node speaks. Two nodes talk if they have one in common.
 
 use http::{HeaderMap, HeaderValue};
 use tonic::Status;
 
-const HEADER: &str = "x-sarsen-protocol";
-/// The version that this node asks in.
-const SPOKEN: u32 = 2;
-/// The oldest version that it answers.
+const NEWEST_HEADER: &str = "x-sarsen-protocol";
+const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
+/// The newest version that this node knows.
+const NEWEST: u32 = 2;
+/// The oldest one. Whatever it asks unbidden, a node of that version understands.
 const OLDEST: u32 = 2;
 
-/// Notes the version in a request.
+/// Notes the versions in a request.
 pub(crate) fn mark(headers: &mut HeaderMap) {
-    headers.insert(HEADER, HeaderValue::from(SPOKEN));
+    headers.insert(NEWEST_HEADER, HeaderValue::from(NEWEST));
+    headers.insert(OLDEST_HEADER, HeaderValue::from(OLDEST));
 }
 
-/// Refuses a request in a version that this node does not know.
+/// Refuses a request of a node that has no version in common with this one.
 pub(crate) fn check(headers: &HeaderMap) -> Result<(), Status> {
-    let spoken = headers.get(HEADER).and_then(|value| value.to_str().ok());
-    match spoken.map(str::parse::<u32>) {
-        Some(Ok(version)) if (OLDEST..=SPOKEN).contains(&version) => Ok(()),
-        _ => Err(Status::failed_precondition(format!(
-            "this node speaks protocols {OLDEST} to {SPOKEN}, and not {}",
-            spoken.unwrap_or("none")
-        ))),
+    let number = |name| headers.get(name)?.to_str().ok()?.parse::<u32>().ok();
+    let newest = number(NEWEST_HEADER).unwrap_or(0);
+    let oldest = number(OLDEST_HEADER).unwrap_or(newest);
+    if oldest.max(OLDEST) <= newest.min(NEWEST) {
+        return Ok(());
     }
+    Err(Status::failed_precondition(format!(
+        "it speaks protocols {OLDEST} to {NEWEST}, and not {oldest} to {newest}"
+    )))
 }
 
 #[cfg(test)]
@@ -31,16 +34,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_protocol_is_refused_with_both_numbers() {
+    fn nodes_talk_if_they_have_a_version_in_common() {
         let mut headers = HeaderMap::new();
         assert!(check(&headers).is_err());
         mark(&mut headers);
         assert!(check(&headers).is_ok());
-        headers.insert(HEADER, HeaderValue::from_static("7"));
-        let refusal = check(&headers).unwrap_err();
-        assert_eq!(
-            refusal.message(),
-            "this node speaks protocols 2 to 2, and not 7"
-        );
+        let mut ask = |oldest: u32, newest: u32| {
+            headers.insert(OLDEST_HEADER, oldest.into());
+            headers.insert(NEWEST_HEADER, newest.into());
+            check(&headers).map_err(|refusal| refusal.message().to_owned())
+        };
+        assert_eq!((ask(1, 2), ask(2, 3)), (Ok(()), Ok(())));
+        assert!(ask(1, 1).is_err());
+        let refusal = "it speaks protocols 2 to 2, and not 3 to 4";
+        assert_eq!(ask(3, 4), Err(refusal.to_owned()));
     }
 }
