@@ -106,7 +106,11 @@ impl Peers {
                     _ => Err(Status::unknown("an answer to another question")),
                 };
             }
-            let mut client = node.calls.client().await.map_err(not_sent)?;
+            let line = match service {
+                Service::Ledger => &node.control,
+                _ => &node.calls,
+            };
+            let mut client = line.client().await.map_err(not_sent)?;
             connected = true;
             client.call(request).await.map(Response::into_inner)
         };

@@ -45,6 +45,8 @@ pub(crate) const CONNECTION_WINDOW: u32 = 16 << 20;
 /// What a line is for: bytes of shards may fill one, and must not hold up what others wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Load {
+    /// The ledger and gossip, by which nodes know that the others live.
+    Control,
     /// Small requests.
     Calls,
     /// Shard bytes.
@@ -55,7 +57,7 @@ impl Load {
     /// How long the other end has to answer a ping, which waits behind what is being sent.
     pub(crate) fn ping_within(self) -> Duration {
         match self {
-            Self::Calls => Duration::from_secs(2),
+            Self::Control | Self::Calls => Duration::from_secs(2),
             Self::Shards => Duration::from_secs(4),
         }
     }

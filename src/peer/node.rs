@@ -36,11 +36,13 @@ pub(crate) struct Node {
     pub(crate) ping: Mutex<Option<Duration>>,
     /// Why it would not say so, if it speaks another protocol.
     refusal: Mutex<Option<String>>,
+    /// For the ledger and gossip.
+    pub(crate) control: Line,
     /// For small requests.
     pub(crate) calls: Line,
-    /// Those that need no answer.
+    /// Messages of gossip, which need no answer.
     told: Mutex<Option<mpsc::Sender<wire::CallRequest>>>,
-    /// Those to its drives.
+    /// Small requests to its drives.
     talk: Talk,
     /// For shards that are read.
     pub(crate) reads: Line,
@@ -67,6 +69,7 @@ impl Node {
             address: address.to_owned(),
             ping: Mutex::default(),
             refusal: Mutex::default(),
+            control: line(Load::Control),
             calls: line(Load::Calls),
             told: Mutex::default(),
             talk: Talk::default(),
@@ -82,7 +85,7 @@ impl Node {
     /// Sends a message by a stream that lasts: a call for each costs several times as much.
     pub(crate) fn tell(&self, message: wire::CallRequest) {
         let begin = || {
-            let ((told, messages), client) = (mpsc::channel(TOLD_MAX), self.calls.client());
+            let ((told, messages), client) = (mpsc::channel(TOLD_MAX), self.control.client());
             tokio::spawn(async move {
                 let mut client = client.await.ok()?;
                 client.tell(ReceiverStream::new(messages)).await.ok()
