@@ -2,12 +2,14 @@
 systems of their own, so these need root."""
 
 import os
+import re
 import shutil
 import subprocess
+import time
 
 from failing_disk_checks import ORDER, on_failing_disk, online, segment
 from fault_checks import disks, logged, mount, readable, run, shut_down, store
-from harness import NO_RETRIES, check, equal, soon
+from harness import NO_RETRIES, Server, check, equal, soon
 from repair_checks import PUBLIC, census, healed
 
 # Two looks for a drive that is gone, two for one that is back, and what opening it takes.
@@ -128,3 +130,24 @@ def a_disk_that_fails_again_and_again_is_left_alone_until_it_takes_writes():
         readable(s3, bucket, keys, "a disk failed for a while")
         server.stop()
         census(server)
+
+
+@check
+def a_drive_that_returns_shows_how_far_it_has_caught_up():
+    with Server(variables=PUBLIC) as server:
+        bucket, drive = server.bucket(), server.drives[0]
+        healed(server)
+        drive.rename(server.home / "aside")
+        for number in range(1500):
+            equal(server.signed("PUT", f"/{bucket}/{number}", b"x")[0], 200, number)
+        gone(server)
+        (server.home / "aside").rename(drive)
+        deadline, midway = time.monotonic() + 60, False
+        while True:
+            page = server.plain("GET", "/minio/v2/metrics/cluster")[2].decode()
+            told = {name: float(value) for name, value in re.findall(r"^sarsen_(healed|recount_\w+){.*} (.*)$", page, re.M)}
+            if told["healed"]:
+                break
+            midway |= 0 < told["recount_objects"] < 1500 <= told["recount_objects_expected"] and "recount_seconds_left" in told
+            equal(time.monotonic() < deadline, True, "it is whole in time")
+        equal((midway, told["recount_objects"], told["recount_seconds_left"]), (True, 1500, 0), "on its way, and at the end")

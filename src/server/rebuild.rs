@@ -142,22 +142,49 @@ pub(crate) async fn activate(ledger: &Ledger, drive: &LocalDrive) {
     }
 }
 
-/// How many registers this node's recount came by, and of about how many. It passes those of all slots,
-/// and heals those of its own.
-pub(crate) fn progress(
-    formed: &Formed,
-    store: &Store,
-    stats: &UpkeepStats,
-    colleagues: Option<&Colleagues>,
-) -> (u64, u64) {
-    let seen = stats.recounting();
-    // Its part is done, though it counts again and again as long as a drive joins.
-    if store.is_counted() {
-        let all = stats.recount_len().max(seen);
-        return (all, all);
+/// How far this node's recount is. It passes the registers of all slots, and heals those of its own.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Registers that it came by.
+    pub(crate) seen: u64,
+    /// About how many there are.
+    pub(crate) expected: u64,
+    /// Seconds that the rest takes, if it goes on as it did. Unknown before the first register.
+    pub(crate) left_s: Option<u64>,
+}
+
+impl Progress {
+    /// As it is now.
+    pub(crate) fn of(
+        formed: &Formed,
+        store: &Store,
+        stats: &UpkeepStats,
+        colleagues: Option<&Colleagues>,
+    ) -> Self {
+        let (seen, drives) = (stats.recounting(), all_drives(formed, colleagues));
+        // As long as a drive joins it counts again and again, though its part is done. One that only returned has not joined.
+        let joins = drives.iter().any(|drive| drive.state == "joining");
+        if store.is_counted() && (joins || !stats.is_recounting()) {
+            let all = stats.recount_len().max(seen);
+            return Self::after(Duration::ZERO, all, all);
+        }
+        Self::after(stats.recounting_for(), seen, expected(drives.into_iter()))
     }
-    let drives = all_drives(formed, colleagues);
-    (seen, expected(drives.into_iter()).max(seen))
+
+    fn after(elapsed: Duration, seen: u64, expected: u64) -> Self {
+        let expected = expected.max(seen);
+        let left_s = match expected - seen {
+            0 => Some(0),
+            left => (elapsed.as_millis() * u128::from(left))
+                .checked_div(1000 * u128::from(seen))
+                .and_then(|left| u64::try_from(left).ok()),
+        };
+        Self {
+            seen,
+            expected,
+            left_s,
+        }
+    }
 }
 
 /// About how many registers there are, as the fullest index of each set tells. Rather fewer: one may
@@ -171,31 +198,30 @@ fn expected(drives: impl Iterator<Item = DriveFact>) -> u64 {
     sets.into_values().fold(0, u64::saturating_add)
 }
 
-/// How long the rest of a recount takes, if it goes on as it did.
-fn rest(elapsed: Duration, done: u64, expected: u64) -> Option<Duration> {
-    let left = u32::try_from(expected.saturating_sub(done)).ok()?;
-    Some(elapsed.checked_mul(left)? / u32::try_from(done).ok().filter(|done| *done > 0)?)
-}
-
 fn say(formed: &Formed, store: &Store, stats: &UpkeepStats, colleagues: Option<&Colleagues>) {
     let drives: Vec<String> = joining(formed)
         .iter()
         .map(|drive| drive.identity().drive.to_string())
         .collect();
-    if drives.is_empty() || stats.recounting() == 0 {
+    let is_long = stats.is_recounting() && stats.recounting_for() >= LOOK_EVERY;
+    if drives.is_empty() && !is_long || stats.recounting() == 0 {
         return;
     }
-    let (seen, expected) = progress(formed, store, stats, colleagues);
-    let rest = rest(stats.recounting_for(), seen, expected);
-    // When this node is through, it does not know how long the others take.
-    let rest = rest.filter(|_| seen < expected).map(|rest| rest.as_secs());
+    let progress = Progress::of(formed, store, stats, colleagues);
+    let what = match drives.is_empty() {
+        true => "all is counted again, and healed: this node's part",
+        false => "drives are being rebuilt: this node's part",
+    };
     tracing::info!(
         ?drives,
-        seen,
-        about = expected,
-        seconds_left = rest,
+        seen = progress.seen,
+        about = progress.expected,
+        // When this node is through, it does not know how long the others take.
+        seconds_left = progress
+            .left_s
+            .filter(|_| progress.seen < progress.expected),
         written = stats.repaired(),
-        "drives are being rebuilt: this node's part"
+        "{what}"
     );
 }
 
@@ -205,14 +231,10 @@ mod tests {
 
     #[test]
     fn the_rest_is_told_from_what_was_done() {
-        let second = Duration::from_secs(1);
-        assert_eq!(rest(10 * second, 100, 400), Some(30 * second));
-        assert_eq!(
-            rest(second, 400, 300),
-            Some(Duration::ZERO),
-            "more than thought"
-        );
-        assert_eq!(rest(second, 0, 300), None);
+        let left = |seen, of| Progress::after(Duration::from_secs(10), seen, of).left_s;
+        assert_eq!(left(100, 400), Some(30));
+        assert_eq!(left(400, 300), Some(0), "more than thought");
+        assert_eq!(left(0, 300), None);
     }
 
     #[test]

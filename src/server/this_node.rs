@@ -31,7 +31,7 @@ use crate::machine::{device_counters, machine};
 use crate::metrics::{DriveFacts, Facts, HealFacts};
 use crate::operator::Request;
 use crate::profile::Profiler;
-use crate::rebuild;
+use crate::rebuild::Progress;
 use crate::seat::Seat;
 use crate::shutdown::Reins;
 use crate::tls::Certificates;
@@ -138,11 +138,11 @@ impl ThisNode {
                 },
             );
         }
-        let upkeep = &self.upkeep;
+        let (upkeep, recount) = (&self.upkeep, self.progress());
         Vitals {
             scrubs: upkeep.scrubs(),
             seen: upkeep.recounted() + upkeep.scrubbed(),
-            recount: self.progress(),
+            recount: (recount.seen, recount.expected),
             drives,
             pings: self
                 .colleagues
@@ -158,9 +158,9 @@ impl ThisNode {
         Some(self.certificates.as_ref()?.expiry().as_secs())
     }
 
-    fn progress(&self) -> (u64, u64) {
+    fn progress(&self) -> Progress {
         let colleagues = self.colleagues.as_ref();
-        rebuild::progress(&self.formed, &self.store, &self.upkeep, colleagues)
+        Progress::of(&self.formed, &self.store, &self.upkeep, colleagues)
     }
 
     /// Its own drives, or those of all other nodes, as the `others` that live tell of them.
@@ -254,7 +254,6 @@ impl Node for ThisNode {
             .collect();
         let nodes: BTreeSet<_> = self.formed.seats().map(|seat| seat.node()).collect();
         let (counters, upkeep) = (self.store.counters(), &self.upkeep);
-        let (recounting, expected) = self.progress();
         let state = self.ledger.view();
         let members = self.colleagues.as_ref().map(Colleagues::members);
         Facts {
@@ -281,8 +280,7 @@ impl Node for ThisNode {
                 bad: counters.bad_shards(),
                 scrubs: upkeep.scrubs(),
                 whole: self.is_whole(),
-                recounting,
-                expected,
+                recount: self.progress(),
             },
             audit: self.sources.told.audit.facts(),
             failed_sign_ins: self.sources.told.failed_sign_ins.by_reason(),

@@ -17,6 +17,7 @@ pub struct UpkeepStats {
     recounting: AtomicU64,
     recounting_ms: AtomicU64,
     recount_len: AtomicU64,
+    is_recounting: AtomicBool,
     scrubs: AtomicU64,
     scrubbed: AtomicU64,
     lost: AtomicU64,
@@ -58,6 +59,11 @@ impl UpkeepStats {
     /// Registers, of all slots, that the recount at hand came by, or the last one if none is under way.
     pub fn recounting(&self) -> u64 {
         self.recounting.load(Ordering::Relaxed)
+    }
+
+    /// Whether a recount is under way.
+    pub fn is_recounting(&self) -> bool {
+        self.is_recounting.load(Ordering::Relaxed)
     }
 
     /// How long it took for them.
@@ -124,6 +130,7 @@ impl UpkeepStats {
     pub(crate) fn recount_reached(&self, passed: u64, took: Duration) {
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         self.recounting.store(passed, Ordering::Relaxed);
+        self.is_recounting.store(true, Ordering::Relaxed);
         self.recounting_ms.store(took_ms, Ordering::Relaxed);
     }
 
@@ -135,6 +142,7 @@ impl UpkeepStats {
 
     pub(crate) fn recount_ended(&self, census: &Census) {
         self.recount_len.store(self.recounting(), Ordering::Relaxed);
+        self.is_recounting.store(false, Ordering::Relaxed);
         self.recounts.fetch_add(1, Ordering::Relaxed);
         self.ended(census);
     }

@@ -4,6 +4,7 @@ use types::Geometry;
 
 use crate::health::HealthView;
 use crate::outbox::OutboxFacts;
+use crate::rebuild::Progress;
 
 /// The pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,8 +107,6 @@ pub(crate) struct HealFacts {
     pub(crate) scrubs: u64,
     /// Whether the last recount found all whole, and nothing is known to be amiss since.
     pub(crate) whole: bool,
-    /// Objects that the recount at hand, or the last one, has seen.
-    pub(crate) recounting: u64,
-    /// About how many it will see.
-    pub(crate) expected: u64,
+    /// How far the recount at hand is, or the last one.
+    pub(crate) recount: Progress,
 }

@@ -332,13 +332,17 @@ fn heal(page: &mut Page, heal: HealFacts) {
     gauge(
         "sarsen_recount_objects",
         "Objects that the recount at hand has seen.",
-        heal.recounting,
+        heal.recount.seen,
     );
     gauge(
         "sarsen_recount_objects_expected",
         "About how many objects a recount sees.",
-        heal.expected,
+        heal.recount.expected,
     );
+    if let Some(left_s) = heal.recount.left_s {
+        let help = "How long the recount at hand will take, at its pace so far.";
+        gauge("sarsen_recount_seconds_left", help, left_s);
+    }
 }
 
 fn joining(page: &mut Page, facts: &Facts) {
