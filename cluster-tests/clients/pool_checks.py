@@ -208,3 +208,17 @@ def a_pool_is_decommissioned_while_clients_go_on():
         same(s3, bucket, stored, "with half of its drives gone")
         order(server, "cancel", 0)
         equal(order(server, "rebalance").count("in use"), 2, "pools in use")
+
+
+@check
+def a_decommission_names_the_dead_drive_that_it_waits_for():
+    with Server(pools=(4, 3), variables=PUBLIC) as server:
+        s3, dead = server.client(), server.drives[1]
+        bucket = server.bucket(s3)
+        stored = fill(s3, bucket)
+        shutil.rmtree(dead)
+        order(server, "decommission", 0)
+        soon("it says so", lambda: f"they wait for {dead}" in order(server, "status"), 60)
+        dead.mkdir()
+        soon("the pool is empty", lambda: order(server, "status").splitlines()[0].endswith("empty"), 120)
+        same(s3, bucket, stored, "moved")

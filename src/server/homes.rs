@@ -18,7 +18,7 @@ use crate::config::PoolOrder;
 use crate::form::{Formed, Set};
 use crate::inventory::Inventory;
 use crate::seat::Seat;
-use crate::this_node::{ThisNode, all_drives};
+use crate::this_node::{ThisNode, all_drives, online};
 
 /// How long after a pass that moved nothing, because a drive is away or an upload is open, for instance.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(20);
@@ -183,6 +183,13 @@ fn describe(formed: &Formed, state: &State) -> String {
         let leaving = pools.moves.values().filter(|from| *from == pool).count();
         let first = sets.first().and_then(|set| set.seats.first());
         let path = first.map_or_else(String::new, |seat| seat.path().display().to_string());
+        // Keys move without it, but it must be heard before a slot has left.
+        let mut seats = sets.iter().flat_map(|set| &set.seats);
+        let away = seats.find(|seat| leaving > 0 && !online(seat));
+        let waits = away.map_or_else(String::new, |seat| {
+            let (path, node) = (seat.path().display(), seat.node());
+            format!("; they wait for {path} of node {node}, which is offline: bring it back, or replace it")
+        });
         let state = match pools.drained.contains(pool) {
             _ if !state.has_pool(*pool) => "not begun: the log says what it waits for".to_owned(),
             false if leaving == 0 => "in use".to_owned(),
@@ -190,7 +197,9 @@ fn describe(formed: &Formed, state: &State) -> String {
             true if pools.is_out(*pool) => "empty".to_owned(),
             true => format!("being emptied, {} slots are left", slots + leaving),
         };
-        format!("pool {pool} ({drives} drives, {path} ...): {slots} of 1024 slots, {state}\n")
+        format!(
+            "pool {pool} ({drives} drives, {path} ...): {slots} of 1024 slots, {state}{waits}\n"
+        )
     };
     sets.iter().map(line).collect()
 }
