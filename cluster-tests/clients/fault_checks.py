@@ -254,6 +254,22 @@ def a_read_only_drive_serves_reads():
 
 
 @check
+def the_only_mount_among_directories_is_missed_too():
+    with disks(1) as server, server:
+        away, bucket = server.drives[0], server.bucket()
+        keys = store(server.client(), bucket, "before")
+        server.stop()
+        run(f"umount {away}")
+        server.start()
+        keys |= store(server.client(), bucket, "without")
+        equal((logged(server, "its mount is missing"), os.listdir(away)), (True, []), "it is told, and nothing is written below it")
+        server.stop()
+        mount(away)
+        server.start()
+        readable(server.client(), bucket, keys, "it is back")
+
+
+@check
 def a_mount_that_is_missing_or_hidden_is_never_written_through():
     with disks(4) as server, server:
         s3, away = server.client(), server.drives[2]

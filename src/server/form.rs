@@ -22,8 +22,8 @@ use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint, ObjectKeys};
 use crate::form::look::{
-    NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, is_blank,
-    judge, look_at, majority, refuse_unusable, side_by_side,
+    NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, has_mounts,
+    is_blank, judge, look_at, majority, note_mounts, refuse_unusable, side_by_side,
 };
 use crate::form::needs::Needs;
 use crate::form::pools::kept_pools;
@@ -314,13 +314,13 @@ impl Looked {
         self.keeping.keep(&secret)?;
         let mut formed = self.vacant(deployment, secret, needs, &remote);
         self.format(&formed, &pools)?;
-        let mounted = |seat: &NamedSeat| formatted(&seat.found).is_some_and(|drive| drive.mounted);
-        formed.terms.mounts = self.seats.iter().any(mounted);
+        formed.terms.mounts = has_mounts(&self.seats);
         self.open_into(&mut formed, &pools)?;
         reopen_rolled_back(&formed);
         if known.is_some() && pools.len() + blank.len() > 1 {
             self.add(&mut formed, blank)?;
         }
+        note_mounts(&self.seats);
         // From now on an empty drive is a replacement.
         formed.options.fresh = Standing::Joining;
         formed.warn_of_whole_shares();

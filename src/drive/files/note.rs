@@ -26,10 +26,18 @@ pub enum Note {
     Share,
     /// The master keys that objects need.
     Keys,
+    /// That other drives of this node are mounts, though this one is none.
+    Mounts,
 }
 
 impl Note {
-    const ALL: [Self; 4] = [Self::Pledge, Self::Layout, Self::Share, Self::Keys];
+    const ALL: [Self; 5] = [
+        Self::Pledge,
+        Self::Layout,
+        Self::Share,
+        Self::Keys,
+        Self::Mounts,
+    ];
 
     /// Its file, and the same while it is being written.
     fn names(self) -> (&'static str, &'static str) {
@@ -38,13 +46,14 @@ impl Note {
             Self::Layout => ("sarsen.layout", "sarsen.layout.new"),
             Self::Share => ("sarsen.share", "sarsen.share.new"),
             Self::Keys => ("sarsen.keys", "sarsen.keys.new"),
+            Self::Mounts => ("sarsen.mounts", "sarsen.mounts.new"),
         }
     }
 
     /// Keeps it in the directory at `path`. Durable on return. For a pledge or a layout that may be missing; the others
     /// need a drive there, and not what lay below its mount.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let needs_drive = matches!(self, Self::Share | Self::Keys);
+        let needs_drive = matches!(self, Self::Share | Self::Keys | Self::Mounts);
         if !needs_drive {
             super::format::create_directories(path)?;
         }

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drive::{Formatted, Found, inspect};
+use drive::{Formatted, Found, Note, inspect};
 use rustix::io::Errno;
 use types::{DeploymentId, NodeId};
 
@@ -27,6 +27,8 @@ pub(super) struct NamedSeat {
     pub(super) found: Found,
     /// What is wrong with the file system below it, if anything.
     unfit: Option<&'static str>,
+    /// Whether a note there says that other drives of this node are mounts.
+    beside_mounts: bool,
     /// Why what was found is not used.
     pub(super) refused: Option<String>,
 }
@@ -77,11 +79,15 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
         .collect();
     let look_at = |(.., endpoint): &(usize, usize, &Endpoint)| {
         let path = endpoint.path.clone();
-        move || (inspect(&path), unfit(&path))
+        move || {
+            let beside_mounts = matches!(Note::Mounts.read(&path), Ok(Some(_)));
+            (inspect(&path), unfit(&path), beside_mounts)
+        }
     };
     let seen = side_by_side(named.iter().map(look_at).collect(), LOOK_WAIT);
     let seat = |((set, place, endpoint), seen): ((usize, usize, &Endpoint), Option<_>)| {
-        let (found, unfit) = seen.unwrap_or((Found::Unreadable(Errno::TIMEDOUT), None));
+        let hangs = (Found::Unreadable(Errno::TIMEDOUT), None, false);
+        let (found, unfit, beside_mounts) = seen.unwrap_or(hangs);
         NamedSeat {
             path: endpoint.path.clone(),
             pool: sets.get(set).map_or(0, |set| set.at.0),
@@ -89,6 +95,7 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
             place,
             found,
             unfit,
+            beside_mounts,
             refused: None,
         }
     };
@@ -118,6 +125,32 @@ pub(super) fn formatted(found: &Found) -> Option<&Formatted> {
     match found {
         Found::Formatted(drive) | Found::ReadOnly(drive) => Some(drive),
         _ => None,
+    }
+}
+
+/// Whether drives of this node are mounts, there or not.
+pub(super) fn has_mounts(seats: &[NamedSeat]) -> bool {
+    let says = |seat: &NamedSeat| formatted(&seat.found).map(|it| it.mounted || seat.beside_mounts);
+    let mut used = seats.iter().filter(|seat| seat.refused.is_none());
+    used.any(|seat| says(seat) == Some(true))
+}
+
+/// Has the drives that are no mounts say that others are: those cannot when they are missing.
+pub(super) fn note_mounts(seats: &[NamedSeat]) {
+    let due = |seat: &&NamedSeat| {
+        let is_plain = matches!(&seat.found, Found::Formatted(drive) if !drive.mounted);
+        is_plain && !seat.beside_mounts && seat.refused.is_none()
+    };
+    let note = |seat: &NamedSeat| {
+        let path = seat.path.clone();
+        move || {
+            if let Err(error) = Note::Mounts.write(&path, &[]) {
+                tracing::warn!(path = %path.display(), %error, "a drive does not take a note");
+            }
+        }
+    };
+    if has_mounts(seats) {
+        side_by_side(seats.iter().filter(due).map(note).collect(), LOOK_WAIT);
     }
 }
 
@@ -179,7 +212,7 @@ pub(super) fn check_sizes(
 pub(crate) const EMPTY: &str = "the directory is empty";
 /// Why an empty directory is left alone.
 pub(crate) const MOUNT_MISSING: &str =
-    "its mount is missing: the directory is empty, and the other drives are mounts";
+    "its mount is missing: the directory is empty, and this node has drives that are mounts";
 
 /// Says of each seat of a deployment that exists whether what was found there is used: a drive
 /// of this deployment, at whatever path of this node it is found, but once; or an empty directory,
@@ -191,9 +224,7 @@ pub(super) fn judge(
     me: NodeId,
 ) {
     let seat_of = |drive: &Formatted| seat_among(sets, &drive.identity);
-    let mounts = seats
-        .iter()
-        .any(|seat| formatted(&seat.found).is_some_and(|drive| drive.mounted));
+    let mounts = has_mounts(seats);
     // Of two copies of a drive, the one counts that is where the drive belongs.
     let mut order: Vec<&mut NamedSeat> = seats.iter_mut().collect();
     let is_home =
