@@ -227,13 +227,13 @@ def rebuild(options, group, large=96):
     before = group.cpu(1)
     group.processes[0] = group.start(0)
     group.until_it_serves(group.doors[0])
-    began = time.monotonic()
+    began, early = time.monotonic(), size()
     while group.metric("sarsen_drives_joining") or size() < lost * 0.99:
         if time.monotonic() - began > 600:
             raise SystemExit(f"{drive} is not whole after 10 minutes")
         time.sleep(0.1)
     seconds = time.monotonic() - began
-    speed = lost / seconds
+    speed = (lost - early) / seconds
     return ["", f"A replaced drive had its {lost:.0f} MiB back after {seconds:.1f} s: {speed:.0f} MiB/s, "
                 f"**{speed / limit:.2f}** of what the disk allows ({limit:.0f} MiB/s; target ≥ 0.5, "
                 f"{bench.verdict(speed / limit, 0.5, True)}), with {(group.cpu() - before) / seconds:.1f} cores."]
