@@ -282,6 +282,8 @@ impl Committer {
         } else {
             self.take_in(told);
         }
+        let shared = Arc::clone(&self.shared);
+        let batch = shared.batch.lock();
         for job in jobs.drain(..).filter(Job::is_wanted) {
             self.prepare(job, room);
         }
@@ -289,6 +291,7 @@ impl Committer {
             self.write()?;
             self.apply();
         }
+        drop(batch);
         self.answer();
         self.freeze_if_due(room);
         Ok(())

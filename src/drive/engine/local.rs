@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// what they are at; [`LocalDrive::close`] leaves a drive that starts at once.
 pub struct LocalDrive {
     identity: Identity,
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     keeper: Arc<Keeper>,
     stages: Stages,
     lane: Lane,

@@ -448,6 +448,7 @@ impl State {
             peers: Mutex::new(*self.settled.peers()),
             doomed: Mutex::default(),
             held: Held::default(),
+            batch: Mutex::new(()),
         }
     }
 

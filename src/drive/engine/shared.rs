@@ -71,6 +71,8 @@ pub(super) struct Shared {
     pub(super) doomed: Mutex<BTreeSet<(DataId, u32)>>,
     /// Files that are being read.
     pub(super) held: Held,
+    /// Locked while files have their names that no row in the index lists yet.
+    pub(super) batch: Mutex<()>,
 }
 
 /// The keys of what has a name in the log.
