@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::Fault;
 use ledger::{Command, Credential, IdentityChange};
 use store::Expect;
 use tokio::time::sleep;
@@ -11,7 +10,6 @@ use tokio::time::sleep;
 use crate::chance::Chance;
 use crate::clients::{Client, History, now};
 use crate::linear::{Act, Event};
-use crate::nemesis::fail;
 use crate::world::World;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -102,21 +100,15 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes the bucket while the ledger of a node stands still, and then writes through that one.
+    /// Deletes the bucket while a node hears nothing of the ledger, and then writes through that one.
     async fn delete_behind_a_back(self, chance: &mut Chance) -> Result<(), String> {
         let (world, node) = (Arc::clone(&self.world), chance.below(self.world.plan.nodes));
         let Some(laggard) = Self::of(&world, &self.history, node, PATIENCE) else {
             return Ok(());
         };
-        let both = async {
-            self.use_bucket(true, chance).await?;
-            laggard.use_bucket(false, chance).await
-        };
-        tokio::join!(
-            fail(&world.mirrors[node], Fault::Stall, Duration::from_secs(6)),
-            both
-        )
-        .1
+        world.net.deafen(node, Duration::from_secs(6));
+        self.use_bucket(true, chance).await?;
+        laggard.use_bucket(false, chance).await
     }
 }
 

@@ -44,9 +44,9 @@ pub(crate) enum Mutant {
 
 /// Mutants, and a seed that catches each.
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
-    (Mutant::LeftOut(Rule::UndoNeedsProof), 82),
+    (Mutant::LeftOut(Rule::UndoNeedsProof), 92),
     (Mutant::LeftOut(Rule::NewestFirst), 1),
-    (Mutant::LeftOut(Rule::NeverGiveUp), 193),
+    (Mutant::LeftOut(Rule::NeverGiveUp), 281),
     (Mutant::LeftOut(Rule::CountWhoSucceeded), 60),
     (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 1),
     (Mutant::LeftOut(Rule::ListAll), 41),

@@ -199,7 +199,7 @@ fn cut(world: &World, node: usize, chance: &mut Chance) {
     }
 }
 
-pub(crate) async fn fail(bays: &[Arc<Bay>], fault: Fault, lasting: Duration) {
+async fn fail(bays: &[Arc<Bay>], fault: Fault, lasting: Duration) {
     let twins: Vec<_> = bays.iter().map(|bay| bay.twin()).collect();
     twins.iter().for_each(|twin| twin.fail(fault));
     sleep(lasting).await;

@@ -65,6 +65,8 @@ struct Links {
     cut: BTreeSet<(usize, usize)>,
     /// Nodes whose process stands still.
     paused: BTreeSet<usize>,
+    /// Until when nothing of the ledger travels to or from each node.
+    deaf_until: Vec<Instant>,
     /// What happened so far.
     trace: DefaultHasher,
     messages: u64,
@@ -92,6 +94,7 @@ impl Net {
             starts: 0,
             cut: BTreeSet::new(),
             paused: BTreeSet::new(),
+            deaf_until: vec![Instant::now(); nodes],
             trace: DefaultHasher::new(),
             messages: 0,
         };
@@ -222,6 +225,11 @@ impl Net {
             };
         }
         self.changes.notify_waiters();
+    }
+
+    /// Breaks the connections that a node has for the ledger, and no others.
+    pub(crate) fn deafen(&self, node: usize, lasting: Duration) {
+        self.links.lock().deaf_until[node] = Instant::now() + lasting;
     }
 
     /// Has a node's process stand still, or go on.
@@ -374,7 +382,10 @@ impl Net {
         T: Send + 'static,
         F: Future<Output = T> + Send,
     {
-        match self.process(node) {
+        let is_deaf = |node: usize| Instant::now() < self.links.lock().deaf_until[node];
+        let is_broken =
+            matches!(traffic, Traffic::Control) && (is_deaf(from.node) || is_deaf(node));
+        match self.process(node).filter(|_| !is_broken) {
             Some(to) => self.call(from, to, traffic, work),
             None => {
                 let net = Arc::clone(self);
