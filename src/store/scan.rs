@@ -182,14 +182,8 @@ impl SetScan {
             start: next.unwrap_or_default(),
             ..self.scan.clone()
         };
-        let drive = self.set.drives.get(ask.1).cloned();
-        async move {
-            let page = match drive {
-                Some(drive) => drive.scan(scan).await,
-                None => Err(drive::Error::Missing),
-            };
-            (ask, page)
-        }
+        let set = Arc::clone(&self.set);
+        async move { (ask, vote(&set, ask.1, scan).await) }
     }
 
     /// A cursor has its next page, from that drive. The others that were asked for it may serve elsewhere.
@@ -269,6 +263,17 @@ impl SetScan {
             key,
             listing,
         }))
+    }
+}
+
+/// A page that counts as a vote: a list may outlast the drive with which it began (way 5).
+async fn vote(set: &ErasureSet, place: usize, scan: Scan) -> Result<ScanPage, drive::Error> {
+    let drive = set.drives.get(place).ok_or(drive::Error::Missing)?;
+    let voice = set.voice(place);
+    let page = drive.scan(scan).await?;
+    match set.is_vote(place, voice) {
+        true => Ok(page),
+        false => Err(drive::Error::Offline("it joins".into())),
     }
 }
 

@@ -361,8 +361,14 @@ impl ErasureSet {
         }
     }
 
-    /// Counts one answer, and with it what it was worth when it was asked for: a drive that was rebuilt
-    /// since may have given it before. What the holder knows to be settled is settled at any epoch.
+    /// Whether an answer is a vote, by what it was worth when it was asked for, too: a drive that was rebuilt
+    /// since may have given it before.
+    pub(crate) fn is_vote(&self, place: usize, asked: Voice) -> bool {
+        let drive = self.drives.get(place);
+        asked == Voice::Votes && drive.is_some_and(|drive| drive.status() != Status::Joining)
+    }
+
+    /// Counts one answer. What the holder knows to be settled is settled at any epoch.
     pub(crate) fn count(
         &self,
         request: &RowsRequest,
@@ -371,11 +377,9 @@ impl ErasureSet {
         rows: Rows,
     ) {
         let sightings = self.sightings(request.slot, &rows);
-        let drive = self.drives.get(place);
-        let joins = drive.is_some_and(|drive| drive.status() == Status::Joining);
-        match voice {
-            Voice::Votes if !joins => asked.ballot.voted(place, sightings),
-            _ => asked.ballot.joining(place, sightings),
+        match self.is_vote(place, voice) {
+            true => asked.ballot.voted(place, sightings),
+            false => asked.ballot.joining(place, sightings),
         }
         if let Some(slot) = asked.rows.get_mut(place) {
             *slot = Some(rows);

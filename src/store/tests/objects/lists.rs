@@ -163,3 +163,23 @@ async fn a_list_fails_rather_than_show_less() {
     let failed = store.list(&list_of("", None, 9)).await;
     assert!(matches!(failed, Err(store::Error::Unavailable(_))));
 }
+
+/// Fails if a list takes the pages of an empty drive for those of the one with which it began.
+#[tokio::test(start_paused = true)]
+async fn a_drive_that_is_replaced_during_a_list_hides_nothing() {
+    let rig = Rig::new(1, 2);
+    let store = rig.store(1);
+    rig.twins[1].fail(Fault::Offline);
+    put(&store, "k", b"on two drives").await;
+    rig.twins[1].mend(Fault::Offline);
+    let request = list_of("", None, 10);
+    rig.twins[0].wipe();
+    rig.twins[0].fail(Fault::Stall);
+    let replace = async {
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        rig.twins[0].fail(Fault::Joining);
+        rig.twins[0].mend(Fault::Stall);
+    };
+    let (page, ()) = tokio::join!(store.list(&request), replace);
+    assert_eq!(page.unwrap().entries.len(), 1);
+}
