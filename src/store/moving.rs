@@ -236,10 +236,8 @@ impl Crossing {
     pub(crate) async fn hear<'a>(&'a self, spot: &'a Spot) -> Result<(Side<'a>, Side<'a>), Error> {
         let old = Side::hear(&self.old, spot).await?;
         let new = Side::hear(&self.new, spot).await?;
-        let last = old.last().max(new.last());
-        for side in [&old, &new] {
-            side.set.holder.skip(side.decided.lease, last);
-        }
+        old.follow(&new);
+        new.follow(&old);
         Ok((old, new))
     }
 
@@ -259,6 +257,7 @@ impl Crossing {
                 let mut copied = new.known();
                 copied.retain(|head| head.born.epoch != old.decided.lease.epoch);
                 old.shut(&copied, None).await?;
+                new.follow(old);
                 return Ok(&self.new);
             }
             // If the old home lacks something it was being emptied.
@@ -272,10 +271,13 @@ impl Crossing {
             if in_new.len() == in_old.len() {
                 old.keep(&in_old).await?;
             }
+            new.follow(old);
             new.shut(&old.known(), None).await?;
+            old.follow(new);
             return Ok(&self.old);
         }
         old.shut(&[], Some(born)).await?;
+        new.follow(old);
         Ok(&self.new)
     }
 }
@@ -320,9 +322,11 @@ impl<'a> Side<'a> {
             .unwrap_or(Order::ZERO)
     }
 
-    /// The last order of this lease.
-    fn last(&self) -> Order {
-        self.set.holder.last(self.decided.lease)
+    /// Goes on behind what the other side has ordered. Each set counts for itself, and a bar names births of both: it
+    /// would vouch for a row that was cut off here, if that had the order of a birth there.
+    pub(crate) fn follow(&self, other: &Side<'_>) {
+        let last = other.set.holder.last(other.decided.lease);
+        self.set.holder.skip(self.decided.lease, last);
     }
 
     /// Sees to it that no tombstone on drives that were not heard will ever take these versions away.

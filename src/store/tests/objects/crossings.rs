@@ -461,3 +461,17 @@ async fn cut_off(
     );
     unharmed
 }
+
+/// Fails if both sets give a key the same order: a later bar that names the one would vouch for the other.
+#[tokio::test(start_paused = true)]
+async fn a_key_is_born_in_its_new_home_after_the_bar_in_the_old_one() {
+    let shore = Shore::new();
+    let store = shore.store(2, &all_in(1, Some(0)));
+    shore.old.twins[1].fail(Fault::Offline);
+    put(&store, "k", b"fresh").await;
+    calm().await;
+    let bar = heads(&shore.old.twins[0], "k").await[0];
+    let object = heads(&shore.new.twins[0], "k").await[0];
+    assert_eq!((bar.kind, object.kind), (Kind::Tombstone, Kind::Object));
+    assert!(bar.born < object.born, "{bar:?} {object:?}");
+}
