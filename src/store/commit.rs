@@ -122,8 +122,8 @@ impl ErasureSet {
             return Ok(());
         }
         // Drives that just took their shard file are as healthy as can be known here; if they are gone
-        // after all, it is coded anew.
-        if head.placed == Placed::File && ready.len() >= head.write_quorum() && is_due(self, head) {
+        // after all, it is coded anew from the others.
+        if self.has_files(head, ready) && is_due(self, head) {
             return Ok(());
         }
         self.hear_until(head.class, is_ready).await;
@@ -133,13 +133,17 @@ impl ErasureSet {
         self.may_begin(head, ready)
     }
 
-    /// Whether W drives took a shard file and W look healthy, with enough in common to make the files that are
-    /// lacking: so it is when the node that coded the bytes reaches other drives than this one.
+    /// Whether W drives took a shard file and W look healthy: so it is, with some files lacking, when the node that
+    /// coded the bytes reaches other drives than this one.
     fn can_bring_files(&self, head: &Head, ready: Places) -> bool {
-        let takers = self.takers(head.kind);
+        self.has_files(head, ready) && self.takers(head.kind).len() >= head.write_quorum()
+    }
+
+    /// Whether W drives took a shard file, and enough of them look healthy to make any other from theirs.
+    fn has_files(&self, head: &Head, ready: Places) -> bool {
         head.placed == Placed::File
-            && ready.len().min(takers.len()) >= head.write_quorum()
-            && takers.and(ready).len() >= head.geometry.data()
+            && ready.len() >= head.write_quorum()
+            && self.takers(head.kind).and(ready).len() >= head.geometry.data()
     }
 
     /// Rule 4: fails while fewer than W of these places look healthy.
@@ -374,7 +378,18 @@ impl Flight {
         if self.reshape().await {
             return;
         }
-        self.bring_files().await;
+        match self.bring_files().await {
+            Ok(()) => {}
+            // It can never reach W, and would keep the key for ever. The lease goes before the turn does (way 11):
+            // the first touch under the next one decides.
+            Err(Error::Damaged) => {
+                tracing::warn!("a commit has lost its shard files: its lease is given up");
+                self.set.holder.give_up(self.lease);
+                self.fenced = true;
+                return;
+            }
+            Err(error) => tracing::warn!(%error, "a commit lacks shard files"),
+        }
         let again = std::mem::take(&mut self.failed);
         self.tally = Tally::resume(&self.tally);
         for place in again {
@@ -436,8 +451,8 @@ impl Flight {
     }
 
     /// Writes shard files on the places that lack theirs. A drive that had its own may be gone for
-    /// good, and a commit that has begun must be able to end.
-    async fn bring_files(&mut self) {
+    /// good, and a commit that has begun must be able to end. [`Error::Damaged`] if too few are left for that.
+    async fn bring_files(&mut self) -> Result<(), Error> {
         let Parcel {
             register,
             row,
@@ -446,20 +461,21 @@ impl Flight {
         } = &self.parcel;
         let lacking = Places::all(self.set.len()).without(*ready);
         let sources = self.tally.acknowledged();
-        let enough = sources.len() >= row.head.geometry.data();
-        if row.head.placed != Placed::File || lacking.is_empty() || !enough {
-            return;
+        let needed = row.head.geometry.data();
+        if row.head.placed != Placed::File || lacking.is_empty() {
+            return Ok(());
+        }
+        if sources.len() < needed {
+            // Those that did not answer may still have theirs.
+            return (ready.len() >= needed).then_some(()).ok_or(Error::Damaged);
         }
         let whose = Whose {
             register: Arc::clone(register),
             slot: self.lease.fence.slot,
         };
-        let brought =
-            async { rewrite_file(&self.set, &whose, &extent_of(row)?, sources, lacking).await };
-        match brought.await {
-            Ok(done) => self.parcel.ready = self.parcel.ready.or(done),
-            Err(error) => tracing::warn!(%error, "a commit lacks shard files"),
-        }
+        let done = rewrite_file(&self.set, &whose, &extent_of(row)?, sources, lacking).await?;
+        self.parcel.ready = self.parcel.ready.or(done);
+        Ok(())
     }
 
     /// Every drive has answered: all have it, or heal is told who does not.

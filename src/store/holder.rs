@@ -174,21 +174,18 @@ impl Holder {
     pub(crate) fn refused(&self, lease: Lease) -> Option<Lease> {
         let now = self.lease(lease.fence.slot).ok();
         let grown = now.filter(|now| now.epoch == lease.epoch && now.fence != lease.fence);
-        if grown.is_none() {
-            self.depose(lease);
+        if grown.is_none() && self.give_up(lease) {
+            let slot = lease.fence.slot.number();
+            tracing::warn!(slot, "deposed: another holder has the slot");
         }
         grown
     }
 
-    fn depose(&self, lease: Lease) {
-        let slot = lease.fence.slot;
-        if let Some(term) = self.slots.get(slot.index()) {
-            let mut term = term.lock();
-            let held = term.held.take_if(|held| held.epoch == lease.epoch);
-            if held.is_some() {
-                tracing::warn!(slot = slot.number(), "deposed: another holder has the slot");
-            }
-        }
+    /// Orders nothing under a lease any more. Says whether it was still held.
+    pub(crate) fn give_up(&self, lease: Lease) -> bool {
+        let term = self.slots.get(lease.fence.slot.index());
+        let is_it = |held: &mut Orders| held.epoch == lease.epoch;
+        term.is_some_and(|term| term.lock().held.take_if(is_it).is_some())
     }
 
     /// The lease on a slot.

@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::Fault;
+use store::Error;
 
-use crate::rig::{Rig, calm, content, find, get, heads, names, put, put_of, try_put};
+use crate::rig::{
+    Rig, calm, content, find, get, grant, heads, names, put, put_of, slot_of, try_put,
+};
 
 const SIZES: [usize; 3] = [3, 100_000, 3 << 20];
 
@@ -58,4 +61,30 @@ async fn a_write_ends_though_a_drive_goes_meanwhile() {
         calm().await;
         assert_eq!(get(&rig.store(2), "k").await, Ok(content(size, 4)));
     }
+}
+
+/// Fails if a commit keeps its key for ever when too few of its shard files are left to end it.
+#[tokio::test]
+async fn a_write_whose_staged_files_are_gone_lets_go_of_its_key() {
+    let (rig, bytes) = (Rig::new(3, 1), content(3 << 20, 2));
+    let (store, restarted) = (rig.store(1), &rig.twins[1..3]);
+    for twin in restarted {
+        twin.fail(Fault::LateCommits);
+    }
+    let restart = async {
+        while heads(&rig.twins[0], "k").await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        for twin in restarted {
+            // All that it has is what it staged.
+            twin.wipe();
+            twin.mend(Fault::LateCommits);
+        }
+    };
+    let request = put_of(bytes.len());
+    let (written, ()) = tokio::join!(try_put(&store, "k", &request, &bytes), restart);
+    assert!(written.is_err() && !store.holds(slot_of("k")));
+    grant(&store, 2);
+    assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
+    put(&store, "k", b"after").await;
 }
