@@ -256,6 +256,8 @@ pub struct ShardRead {
     pub offset: u64,
     /// That many bytes; an end of file before them is [`Error::Corrupt`].
     pub len: usize,
+    /// From the disk, and past the page cache where the file system allows it: for long reads of what nobody else wants.
+    pub direct: bool,
 }
 
 /// Shard files that somebody reads. As long as this lives they can be read, even if the rows that

@@ -115,6 +115,7 @@ impl Holding {
                 data: read.data.ok_or_else(unreadable)?.into(),
                 offset: read.offset,
                 len: usize::try_from(read.len).map_err(|_| unreadable())?,
+                direct: read.direct,
             },
         };
         let reads = self.reads.as_ref().ok_or_else(unreadable)?;

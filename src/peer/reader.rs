@@ -88,6 +88,7 @@ impl Held {
             data: Some(read.data.to_bytes().into()),
             offset: read.offset,
             len: u64::try_from(read.len).unwrap_or(u64::MAX),
+            direct: read.direct,
         }));
         let answers = answers.await.map_err(|refused| self.seat.error(&refused))?;
         match answers.into_iter().next() {

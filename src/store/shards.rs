@@ -95,6 +95,7 @@ impl Shards {
             data: self.data,
             offset,
             len: 1,
+            direct: false,
         };
         match reader.read(read).await {
             Ok(_) => Shard::Good,
@@ -208,6 +209,7 @@ impl Shards {
             data: self.data,
             offset: self.layout.frame_offset(stripe),
             len: self.layout.frame_len(stripe),
+            direct: false,
         };
         let frame = reader.read(read).await.map_err(|error| {
             tracing::debug!(%error, shard, "shard not read");

@@ -183,6 +183,7 @@ mod tests {
                 data: read,
                 offset: 0,
                 len: 9,
+                direct: false,
             };
             let found = second.read(all).await;
             assert_eq!(found.as_deref(), Ok(b"the bytes".as_slice()));
@@ -214,6 +215,7 @@ mod tests {
                 data,
                 offset: 0,
                 len: 9,
+                direct: false,
             };
             let closed = reader.read(all).await;
             assert_eq!(closed, Err(Error::Offline("closed".into())));

@@ -111,14 +111,24 @@ impl Shared {
     /// Reads a part of a shard file of a generation above that one. May wait for the disk.
     pub(super) fn read_shard(&self, read: &ShardRead, above: Option<u32>) -> Result<Bytes, Error> {
         let generation = self.generation_to_read(read.data, above, Access::Point)?;
-        let bytes = self
-            .shards
-            .read(read.data, generation, read.offset, read.len);
+        let ShardRead {
+            data,
+            offset,
+            len,
+            direct,
+        } = *read;
+        let bytes = match direct {
+            true => self.shards.read_direct(data, generation, offset, len),
+            false => self.shards.read(data, generation, offset, len),
+        };
         bytes.map_err(|error| self.count(error))
     }
 
     /// As [`Shared::read_shard`], if that takes no disk; else `None`.
     pub(super) fn read_shard_now(&self, read: &ShardRead, above: Option<u32>) -> Option<Bytes> {
+        if read.direct {
+            return None;
+        }
         let generation = self.generation_to_read(read.data, above, Access::Now);
         let generation = generation.ok()?;
         self.shards

@@ -1,10 +1,14 @@
 //! Memory that `O_DIRECT` accepts.
 
 use std::alloc::{Layout, handle_alloc_error};
+use std::os::fd::OwnedFd;
 
+use bytes::Bytes;
 use memmap2::{Advice, MmapMut};
+use rustix::fs::OFlags;
+use rustix::io::{Errno, pread, retry_on_intr};
 
-/// Offsets, lengths and addresses of direct writes are multiples of this: the largest logical
+/// Offsets, lengths and addresses of direct reads and writes are multiples of this: the largest logical
 /// block that disks in use have.
 pub(super) const ALIGNMENT: usize = 4096;
 /// A huge page, as x86-64 and most of ARM have it. From one, a write reaches the device in one piece, and not page by page.
@@ -72,6 +76,22 @@ impl AlignedBuffer {
     pub(super) fn split(&self) -> (&[u8], &[u8]) {
         self.content().split_at(self.len - self.len % ALIGNMENT)
     }
+}
+
+/// `len` bytes from `offset` on, past the page cache; the descriptor stays direct. [`Errno::INVAL`] where they are not to
+/// be had that way.
+pub(super) fn read_direct(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
+    rustix::fs::fcntl_setfl(file, OFlags::DIRECT)?;
+    let before = usize::try_from(offset % ALIGNMENT as u64).map_err(|_| Errno::INVAL)?;
+    let blocks_len = (before + len).next_multiple_of(ALIGNMENT);
+    let mut bytes = vec![0; ALIGNMENT + blocks_len];
+    let start = bytes.as_ptr().align_offset(ALIGNMENT);
+    let blocks = &mut bytes[start..start + blocks_len];
+    let read = retry_on_intr(|| pread(file, &mut *blocks, offset - before as u64))?;
+    if read < before + len {
+        return Err(Errno::INVAL);
+    }
+    Ok(Bytes::from(bytes).slice(start + before..start + before + len))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use types::DataId;
 
-use super::aligned::AlignedBuffer;
+use super::aligned::{self, AlignedBuffer};
 use super::entries;
 use super::frames::FrameBuffers;
 use super::header::{HEADER_LEN, Header};
@@ -31,6 +31,7 @@ use crate::sealing::{Key, Keys};
 const OPEN_FILES_MAX: usize = 256;
 /// How long one is kept open at most, so that its header is read again now and then.
 const OPEN_AGE_MAX: Duration = Duration::from_secs(3600);
+const BEYOND: Error = Error::Corrupt("shard file ends before the bytes asked for");
 
 /// The shard files of one drive. All methods block as long as the disk does.
 pub(crate) struct ShardFiles {
@@ -225,6 +226,22 @@ impl ShardFiles {
         read_frames(&file, offset, len)
     }
 
+    /// As [`ShardFiles::read`], past the page cache where the file system allows it.
+    pub(crate) fn read_direct(
+        &self,
+        data: DataId,
+        generation: u32,
+        offset: u64,
+        len: usize,
+    ) -> Result<Bytes, Error> {
+        // A descriptor of its own: those that are kept open are shared with other readers.
+        let (file, _) = self.check((data, generation))?;
+        match aligned::read_direct(&file.file, start_of(&file, offset, len)?, len) {
+            Err(Errno::INVAL) => self.read(data, generation, offset, len),
+            read => read.map_err(from_read),
+        }
+    }
+
     /// As [`ShardFiles::read`], if that takes no disk; else `None`.
     pub(crate) fn read_now(
         &self,
@@ -234,10 +251,7 @@ impl ShardFiles {
         len: usize,
     ) -> Option<Bytes> {
         let file = self.open_files.find((data, generation))?;
-        offset
-            .checked_add(len as u64)
-            .filter(|end| *end <= file.frames_len)?;
-        let at = offset + HEADER_LEN as u64;
+        let at = start_of(&file, offset, len).ok()?;
         let read = self
             .buffers
             .read(len, |bytes| read_now(&file.file, bytes, at))?;
@@ -384,14 +398,16 @@ fn empty_tmp(root: &Root) -> Result<Vec<Arc<OwnedFd>>, Errno> {
         .collect()
 }
 
+/// Where in a file these bytes of its frames begin, if it has them.
+fn start_of(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
+    let end = offset.checked_add(len as u64);
+    end.filter(|end| *end <= file.frames_len).ok_or(BEYOND)?;
+    Ok(offset + HEADER_LEN as u64)
+}
+
 /// Bytes of an open file's frames.
 pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
-    const BEYOND: Error = Error::Corrupt("shard file ends before the bytes asked for");
-    let end = offset.checked_add(len as u64).ok_or(BEYOND)?;
-    if end > file.frames_len {
-        return Err(BEYOND);
-    }
-    let at = offset + HEADER_LEN as u64;
+    let at = start_of(file, offset, len)?;
     let bytes = entries::read_up_to(&file.file, at, len).map_err(from_read)?;
     if bytes.len() < len {
         Err(BEYOND)

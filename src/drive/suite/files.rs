@@ -167,8 +167,15 @@ pub(super) async fn a_file_stays_for_those_who_read_it(subject: &mut impl Subjec
         .await;
     hand.settle(2).await;
     let read = async |reader: &dyn ShardReader, offset| {
-        let (data, len) = (data(1), 9);
-        reader.read(ShardRead { data, offset, len }).await
+        let (data, len, direct) = (data(1), 9, offset > 0);
+        reader
+            .read(ShardRead {
+                data,
+                offset,
+                len,
+                direct,
+            })
+            .await
     };
     let late = hand.reader(data(1));
     assert_eq!(read(&*late, 0).await, Err(Error::Missing), "too late");

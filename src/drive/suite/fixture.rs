@@ -298,9 +298,18 @@ impl Hand {
     }
 
     pub(super) async fn read(&self, data: DataId, offset: u64, len: usize) -> Result<Bytes, Error> {
-        self.reader(data)
-            .read(ShardRead { data, offset, len })
-            .await
+        let reader = self.reader(data);
+        let read = |direct| {
+            reader.read(ShardRead {
+                data,
+                offset,
+                len,
+                direct,
+            })
+        };
+        let found = read(false).await;
+        assert!(read(true).await == found, "past the cache it is the same");
+        found
     }
 
     pub(super) fn reader(&self, data: DataId) -> Box<dyn ShardReader> {

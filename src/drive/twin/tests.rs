@@ -303,6 +303,7 @@ fn what_is_being_staged_does_not_survive_a_crash() {
         data,
         offset: 0,
         len: 1,
+        direct: false,
     }));
     assert_eq!(read, Some(Err(Error::Missing)));
 }

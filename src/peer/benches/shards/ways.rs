@@ -320,6 +320,7 @@ impl Ours {
                 data,
                 offset,
                 len: self.frame.len(),
+                direct: false,
             })
         };
         let reads = stream::iter(0..self.count as u64).map(read).buffered(READS);
