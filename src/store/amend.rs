@@ -126,7 +126,7 @@ impl ErasureSet {
         }
         self.may_begin(head, all)?;
         let stale = all.without(good);
-        let mut parcel = write_again(self, &whose, head, good, stale).await?;
+        let mut parcel = write_again(self, &whose, head, (good, stale), None).await?;
         parcel.ready = parcel.ready.or(good);
         Ok(parcel)
     }

@@ -473,7 +473,8 @@ impl Flight {
             register: Arc::clone(register),
             slot: self.lease.fence.slot,
         };
-        let done = rewrite_file(&self.set, &whose, &extent_of(row)?, sources, lacking).await?;
+        let extent = extent_of(row)?;
+        let done = rewrite_file(&self.set, &whose, &extent, (sources, lacking), None).await?;
         self.parcel.ready = self.parcel.ready.or(done);
         Ok(())
     }

@@ -370,7 +370,9 @@ impl Patient<'_> {
                     let head = &version.head;
                     // A file whose row is gone is nothing that a drive lets a row refer to.
                     let sources = sources.without(stale);
-                    let parcel = write_again(self.set, &self.whose, head, sources, stale).await?;
+                    let (set, room) = (self.set, Some(&self.set.mending));
+                    let parcel =
+                        write_again(set, &self.whose, head, (sources, stale), room).await?;
                     repaired += commit_again(self.set, lease, parcel).await;
                 }
                 HealPlan::Unrecoverable { .. } => {
@@ -473,7 +475,11 @@ impl Patient<'_> {
     /// The state of the shard files of an extent, by place.
     pub(crate) async fn file_shards(&self, extent: &Extent, asked: &Asked) -> Vec<Shard> {
         let whose = &self.whose;
-        let shards = &self.set.shards(&whose.register, whose.slot, extent);
+        let mut shards = self.set.shards(&whose.register, whose.slot, extent);
+        if self.depth == Depth::Shards {
+            shards = shards.read_through(&self.set.verifying).await;
+        }
+        let shards = &shards;
         let state = |place: usize| async move {
             match (asked.ballot.answered().contains(place), self.depth) {
                 (false, _) => Shard::Unknown,

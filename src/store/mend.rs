@@ -61,7 +61,8 @@ impl Patient<'_> {
                     if self.aim == Aim::Count {
                         continue;
                     }
-                    let done = rewrite_file(set, whose, extent, sources, stale).await?;
+                    let room = Some(&set.mending);
+                    let done = rewrite_file(set, whose, extent, (sources, stale), room).await?;
                     ready = ready.or(done);
                     short = short.or(stale.without(done));
                 }

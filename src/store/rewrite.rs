@@ -10,6 +10,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorum::{Places, Shard};
 use types::{Head, Kind, Placed, Slot};
 
+use crate::ahead::Room;
 use crate::commit::Parcel;
 use crate::error::Error;
 use crate::gates::Pass;
@@ -53,7 +54,7 @@ pub(crate) async fn recommit(
         set.hints.note(register, slot, Depth::Rows);
     }
     let all = Places::all(set.len());
-    let parcel = write_again(set, &whose, head, holders, all).await?;
+    let parcel = write_again(set, &whose, head, (holders, all), None).await?;
     set.commit(pass.clone(), lease, parcel).await?;
     Ok(())
 }
@@ -118,8 +119,8 @@ pub(crate) async fn write_again(
     set: &Arc<ErasureSet>,
     whose: &Whose,
     head: &Head,
-    sources: Places,
-    stale: Places,
+    (sources, stale): (Places, Places),
+    room: Option<&Room>,
 ) -> Result<Parcel, Error> {
     if head.kind == Kind::Tombstone {
         // Its head is all there is to it: that does though every copy is damaged.
@@ -134,7 +135,7 @@ pub(crate) async fn write_again(
         Placed::File => {
             let (has, lacking) = (stale.and(sources), stale.without(sources));
             let extent = extent_of(&row)?;
-            ready = has.or(rewrite_file(set, whose, &extent, sources, lacking).await?);
+            ready = has.or(rewrite_file(set, whose, &extent, (sources, lacking), room).await?);
         }
         Placed::Nowhere | Placed::Parts => {}
     }
@@ -187,15 +188,19 @@ fn seal(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]
     frame.freeze()
 }
 
-/// Writes the shard files of an extent again on some places. Says which of them have theirs.
+/// Writes the shard files of an extent again on some places. Says which of them have theirs. Upkeep brings a
+/// room to read through the others; a commit waits for none.
 pub(crate) async fn rewrite_file(
     set: &Arc<ErasureSet>,
     whose: &Whose,
     extent: &Extent,
-    sources: Places,
-    lacking: Places,
+    (sources, lacking): (Places, Places),
+    room: Option<&Room>,
 ) -> Result<Places, Error> {
-    let shards = set.shards(&whose.register, whose.slot, extent);
+    let mut shards = set.shards(&whose.register, whose.slot, extent);
+    if let Some(room) = room {
+        shards = shards.read_through(room).await;
+    }
     let shard = |place| placement::shard_on(u16::from(extent.rotation), place, set.len());
     let indices: Vec<usize> = lacking.iter().map(shard).collect();
     let sources: Vec<usize> = sources.iter().map(shard).collect();
@@ -206,6 +211,9 @@ pub(crate) async fn rewrite_file(
     };
     let mut stages = join_all(lacking.iter().map(open)).await;
     for stripe in 0..shards.layout.stripes() {
+        if stages.iter().all(Option::is_none) {
+            break;
+        }
         let rebuilt = shards.stripe(stripe, &sources, &indices).await?;
         for ((stage, index), shard) in stages.iter_mut().zip(&indices).zip(rebuilt) {
             let Some(writer) = stage else { continue };

@@ -13,6 +13,7 @@ use quorum::{Ballot, Places, Rule, Shard, Sighting, left_out};
 use seal::Binder;
 use types::{DeploymentId, Epoch, Geometry, Head, Kind, Slot, StorageClass};
 
+use crate::ahead::Room;
 use crate::buffers::BufferPool;
 use crate::commit::Collector;
 use crate::counters::Counters;
@@ -65,6 +66,9 @@ pub(crate) struct ErasureSet {
     pub(crate) data_ids: DataIds,
     pub(crate) hints: Hints,
     pub(crate) laggards: Laggards,
+    /// For heals that write shard files again, and for those that verify them: neither waits for the other.
+    pub(crate) mending: Room,
+    pub(crate) verifying: Room,
     pub(crate) counters: Arc<Counters>,
     pub(crate) collector: Collector,
     pub(crate) binder: OnceLock<Arc<Binder>>,
@@ -135,6 +139,8 @@ impl ErasureSet {
             data_ids: DataIds::default(),
             hints: Hints::default(),
             laggards: Laggards::new(config.drives.len()),
+            mending: Room::new(),
+            verifying: Room::new(),
             collector,
             binder: OnceLock::new(),
             holders: Arc::clone(&shared.holders),
