@@ -10,7 +10,7 @@ use ledger::{Command, Ledger};
 use members::DriveFact;
 use store::{Seat, Store};
 use tokio::sync::watch;
-use tokio::time::interval;
+use tokio::time::{interval, sleep};
 use upkeep::UpkeepStats;
 
 use crate::colleagues::Colleagues;
@@ -20,6 +20,8 @@ use crate::this_node::all_drives;
 
 /// How often drives are looked at, and the log says how far a rebuild is.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often other nodes are asked what they found, while a drive joins.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Lets drives vote once a recount found everything on them, and says meanwhile how far it is.
 /// Looks now and then whether drives are still there. Ends with the recounts.
@@ -41,9 +43,12 @@ pub(crate) async fn watch(
                 sound.mark_unchanged();
                 let_vote(&formed, &ledger, &store).await;
             }
+            // What other nodes found does not show here.
+            () = sleep(ASK_EVERY), if !joining(&formed).is_empty() => {
+                let_vote(&formed, &ledger, &store).await;
+            }
             _ = ticks.tick() => {
                 join_all(formed.local().iter().map(|drive| drive.look())).await;
-                // What other nodes found does not show here.
                 let_vote(&formed, &ledger, &store).await;
                 say(&formed, &store, &stats, colleagues.as_ref());
             }

@@ -61,10 +61,14 @@ pub(crate) fn attend(usher: &Arc<Usher>) -> JoinSet<()> {
     for (number, set) in usher.formed.sets.iter().enumerate() {
         let own = set.seats.iter().enumerate();
         let own = own.filter(|(_, seat)| seat.node() == usher.formed.me);
-        for (place, _) in own {
+        for (place, seat) in own {
             let usher = Arc::clone(usher);
+            // The start had the first look.
+            let mut vigil = Vigil {
+                blank: seat.local().is_none(),
+                ..Vigil::default()
+            };
             tasks.spawn(async move {
-                let mut vigil = Vigil::default();
                 let mut ticks = interval(LOOK_EVERY);
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 loop {
