@@ -112,7 +112,8 @@ impl Packages {
 
 /// Encrypts a run as its bytes come.
 pub struct Sealing {
-    packages: Packages,
+    /// Until the last one is made: key and buffer are wiped while they are in a core's cache, and not after the commit.
+    packages: Option<Packages>,
     package: BytesMut,
 }
 
@@ -120,7 +121,7 @@ impl Sealing {
     /// Of a run with this key.
     pub fn new(key: &DataKey, run: &Run) -> Self {
         Self {
-            packages: Packages::new(key, run),
+            packages: (run.size > 0).then(|| Packages::new(key, run)),
             package: BytesMut::new(),
         }
     }
@@ -128,17 +129,20 @@ impl Sealing {
     /// Takes from the front of `piece` what the next package still needs, and returns that once it is full. Fails if there are
     /// more bytes than were announced.
     pub fn next(&mut self, piece: &mut Bytes) -> Result<Option<Bytes>, SealError> {
-        let len = self.packages.len();
-        if len == 0 {
+        let Some(packages) = &mut self.packages else {
             return piece.is_empty().then_some(None).ok_or(SealError);
-        }
-        if !fill(&mut self.package, piece, len) {
+        };
+        if !fill(&mut self.package, piece, packages.len()) {
             return Ok(None);
         }
-        let nonce = self.packages.nonce()?;
-        let tag = self.packages.cipher.seal(nonce, &[], &mut self.package);
+        let nonce = packages.nonce()?;
+        let tag = packages.cipher.seal(nonce, &[], &mut self.package);
         self.package.extend_from_slice(&tag);
-        self.packages.next += 1;
+        packages.next += 1;
+        if packages.range().is_empty() {
+            self.packages = None;
+            return Ok(Some(std::mem::take(&mut self.package).freeze()));
+        }
         Ok(Some(self.package.split().freeze()))
     }
 }
