@@ -36,8 +36,8 @@ pub struct Keyring {
     active: Box<dyn KeyServer>,
     others: Vec<Box<dyn KeyServer>>,
     expiry: Duration,
-    /// For new objects, by bucket, master key and era.
-    current: Cache<(BucketId, String, u64), WrappedKey>,
+    /// For new objects, by bucket, master key (none for the default one) and era: where `opened` has each.
+    current: Cache<(BucketId, Option<String>, u64), (BucketId, WrappedKey)>,
     opened: Cache<(BucketId, WrappedKey), OuterKey>,
     /// By source, and by the name that was given.
     proper_names: Cache<(String, String), String>,
@@ -107,13 +107,14 @@ impl Keyring {
         master: Option<&str>,
         era: u64,
     ) -> Result<(WrappedKey, OuterKey), Error> {
-        let master = master.unwrap_or(self.active.default_key());
-        let slot = (bucket, master.to_owned(), era);
+        let default = self.active.default_key();
+        let master = master.unwrap_or(default);
+        let slot = (bucket, (master != default).then(|| master.to_owned()), era);
         let attempt = || async {
-            let generate = async { Box::pin(self.generate(bucket, master, era)).await };
-            let wrapped = self.current.get(&slot, generate).await?;
-            let key = self.open(bucket, &wrapped).await?;
-            Ok((wrapped, key))
+            let made = async { Ok((bucket, Box::pin(self.generate(bucket, master, era)).await?)) };
+            let current = self.current.get(&slot, made).await?;
+            let key = self.open_at(&current).await?;
+            Ok((current.1, key))
         };
         match attempt().await {
             // The version that wrapped it may be gone, and a newer one be there.
@@ -126,12 +127,17 @@ impl Keyring {
 
     /// A bucket key, from the source that made it and from no other.
     pub async fn open(&self, bucket: BucketId, key: &WrappedKey) -> Result<OuterKey, Error> {
+        self.open_at(&(bucket, key.clone())).await
+    }
+
+    async fn open_at(&self, at: &(BucketId, WrappedKey)) -> Result<OuterKey, Error> {
+        let (bucket, key) = at;
         let decrypt = async {
             let source = self.source_of(&key.source, &key.master)?;
-            let context = self.context(bucket);
+            let context = self.context(*bucket);
             self.count(source.decrypt(&key.master, &key.wrapped, &context).await)
         };
-        self.opened.get(&(bucket, key.clone()), decrypt).await
+        self.opened.get(at, decrypt).await
     }
 
     /// What policies call a master key of a source of this kind.

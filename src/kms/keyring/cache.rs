@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ pub(super) const ENTRIES_MAX: usize = 10_000;
 
 pub(super) struct Cache<K, V> {
     life: Duration,
-    entries: Mutex<HashMap<K, Arc<Entry<V>>>>,
+    entries: RwLock<HashMap<K, Arc<Entry<V>>>>,
 }
 
 struct Entry<V> {
@@ -26,7 +26,7 @@ struct Entry<V> {
 
 impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
     pub(super) fn new(life: Duration) -> Self {
-        let entries = Mutex::default();
+        let entries = RwLock::default();
         Self { life, entries }
     }
 
@@ -36,10 +36,10 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         key: &K,
         ask: impl Future<Output = Result<V, Error>>,
     ) -> Result<V, Error> {
-        let entry = self.entry(key);
-        if let Some(answer) = entry.answer.get() {
-            return answer.clone();
+        if let Some(answer) = self.kept(key) {
+            return answer;
         }
+        let entry = self.entry(key);
         let once = || async {
             let answer = ask.await;
             if answer.is_err() {
@@ -53,20 +53,26 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
 
     /// Says whether there was something to forget.
     pub(super) fn forget(&self, key: &K) -> bool {
-        self.entries.lock().remove(key).is_some()
+        self.entries.write().remove(key).is_some()
     }
 
     /// Drops what is too old.
     pub(super) fn sweep(&self) {
-        self.entries.lock().retain(|_, entry| self.is_fresh(entry));
+        self.entries.write().retain(|_, entry| self.is_fresh(entry));
     }
 
     fn is_fresh(&self, entry: &Entry<V>) -> bool {
         entry.since.elapsed() < self.life
     }
 
+    fn kept(&self, key: &K) -> Option<Result<V, Error>> {
+        let entries = self.entries.read();
+        let entry = entries.get(key).filter(|entry| self.is_fresh(entry))?;
+        entry.answer.get().cloned()
+    }
+
     fn entry(&self, key: &K) -> Arc<Entry<V>> {
-        let mut entries = self.entries.lock();
+        let mut entries = self.entries.write();
         if let Some(entry) = entries.get(key).filter(|entry| self.is_fresh(entry)) {
             return Arc::clone(entry);
         }
