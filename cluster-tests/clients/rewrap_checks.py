@@ -52,9 +52,9 @@ def job(server, name, **how):
     return ask(server, "GET", "admin/v3/status-job", f"jobId={name}", **how)["LastMetric"]
 
 
-def last_word(server, name, **how):
+def last_word(server, name, seconds=20, **how):
     """What is told of a job once it is over."""
-    soon("the re-wrap is over", lambda: any(map(job(server, name, **how).get, ("complete", "failed"))), 120)
+    soon("the re-wrap is over", lambda: any(map(job(server, name, **how).get, ("complete", "failed"))), seconds)
     return job(server, name, **how)
 
 

@@ -24,6 +24,8 @@ from rotation_checks import which_counts
 
 # As boto3's downloads do: five attempts for a body that breaks off, as it does when its node is killed.
 REREADS = 4
+# How long a re-wrap may take among nodes that stop and start.
+REWRAP_SECONDS = 120
 
 
 @contextlib.contextmanager
@@ -73,7 +75,7 @@ def a_rewrap_fails_while_a_node_has_other_keys(plan):
             odd.stop()
             odd.variables["SARSEN_KMS_VAULT_KEY_NAME"] = name
             odd.start()
-            return last_word(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"])
+            return last_word(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"], REWRAP_SECONDS)
 
         told = rewrap_with("other")
         equal((told["complete"], told["failed"]), (False, True), "complete and failed, while a node has another key")
@@ -142,7 +144,7 @@ def rewrap_with_a_kill(bao, node, victim, **who):
         victim.kill()
         killed = time.time()
     victim.start()
-    told = last_word(node, started, **who)
+    told = last_word(node, started, REWRAP_SECONDS, **who)
     equal((told["complete"], counts(told)[1]), (True, 0), told)
     return done > 0 and datetime.fromisoformat(told["lastUpdate"]).timestamp() > killed
 
