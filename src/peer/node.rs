@@ -132,12 +132,12 @@ impl Node {
         let refused = error.filter(|error| error.code() == tonic::Code::FailedPrecondition);
         let why = refused.map(|refused| refused.message().to_owned());
         let before = std::mem::replace(&mut *self.refusal.lock(), why.clone());
-        match (error, why) {
-            (_, Some(why)) if before.is_none() => {
+        if let Some(why) = why {
+            if before.is_none() {
                 tracing::error!(node = %self.id, why, "another node refuses this one");
             }
-            (Some(error), None) => tracing::debug!(node = %self.id, %error, "drives not told"),
-            _ => {}
+        } else if let Some(error) = error {
+            tracing::debug!(node = %self.id, %error, "drives not told");
         }
     }
 
