@@ -24,7 +24,7 @@ use crate::line::{
 };
 use crate::protocol;
 use crate::serve::Session;
-use crate::socket::{BURST_LEN, Socket};
+use crate::socket::{Socket, write_in_bursts};
 use crate::wire::node_server::NodeServer;
 
 /// Requests at once on one connection; more wait at the caller.
@@ -148,7 +148,7 @@ impl Host {
     /// Serves one connection whose handshake is done under [`crate::Credentials::server`], until it
     /// closes or this is dropped.
     pub async fn serve(self: Arc<Self>, mut stream: TlsStream<Socket>) {
-        stream.get_mut().1.set_buffer_limit(Some(BURST_LEN));
+        write_in_bursts(stream.get_mut().1);
         let certificates = stream.get_ref().1.peer_certificates();
         let Some(from) = certificates.and_then(|chain| node_of(chain.first()?)) else {
             tracing::warn!(node = %self.me, "a connection whose certificate names no node");

@@ -49,4 +49,4 @@ pub use host::{Answer, Answers, Host, Refusal, Service};
 pub use join::{JoinError, JoinKey, join_server_config};
 pub use mismatch::Mismatches;
 pub use remote::RemoteDrive;
-pub use socket::{BURST_LEN, Socket, socket};
+pub use socket::{Socket, socket, write_in_bursts};

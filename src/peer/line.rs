@@ -23,7 +23,7 @@ use tonic::body::Body;
 
 use crate::mismatch::Mismatches;
 use crate::protocol;
-use crate::socket::{BURST_LEN, Socket, socket};
+use crate::socket::{Socket, socket, write_in_bursts};
 use crate::wire::node_client::NodeClient;
 
 /// How long a connection may take to come about.
@@ -199,7 +199,7 @@ async fn connect(
         .tls
         .connect(target.name.clone(), socket(stream))
         .await?;
-    stream.get_mut().1.set_buffer_limit(Some(BURST_LEN));
+    write_in_bursts(stream.get_mut().1);
     let connected = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)

@@ -3,11 +3,12 @@
 //! By itself rustls reads a record of 16 KiB with each system call, and the kernel acknowledges each such read.
 //! It also writes no more than 64 KiB at once, which cuts most frames of shards in two.
 
+use rustls::ConnectionCommon;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
 /// Bytes that are read or written by one system call, at most. Memory that they never filled is not resident.
-pub const BURST_LEN: usize = 256 << 10;
+const BURST_LEN: usize = 256 << 10;
 
 /// A connection that is read in bursts.
 pub type Socket = BufReader<TcpStream>;
@@ -15,4 +16,9 @@ pub type Socket = BufReader<TcpStream>;
 /// Makes it one.
 pub fn socket(stream: TcpStream) -> Socket {
     BufReader::with_capacity(BURST_LEN, stream)
+}
+
+/// Has the TLS above one write in bursts too.
+pub fn write_in_bursts<Side>(tls: &mut ConnectionCommon<Side>) {
+    tls.set_buffer_limit(Some(BURST_LEN));
 }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use peer::{Authority, BURST_LEN, Credentials, Socket, socket};
+use peer::{Authority, Credentials, Socket, socket, write_in_bursts};
 use rustls_pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::client::TlsStream as ClientStream;
@@ -42,8 +42,8 @@ pub(crate) async fn connection() -> (ClientStream<Socket>, TlsStream<Socket>) {
         acceptor.accept(socket(stream)).await.expect("a handshake")
     };
     let (mut client, mut server) = tokio::join!(client, server);
-    client.get_mut().1.set_buffer_limit(Some(BURST_LEN));
-    server.get_mut().1.set_buffer_limit(Some(BURST_LEN));
+    write_in_bursts(client.get_mut().1);
+    write_in_bursts(server.get_mut().1);
     (client, server)
 }
 
