@@ -214,7 +214,7 @@ fn say(formed: &Formed, store: &Store, stats: &UpkeepStats, colleagues: Option<&
     }
     let progress = Progress::of(formed, store, stats, colleagues);
     let what = match drives.is_empty() {
-        true => "all is counted again, and healed: this node's part",
+        true => "a recount runs, and heals what it finds: this node's part",
         false => "drives are being rebuilt: this node's part",
     };
     tracing::info!(
