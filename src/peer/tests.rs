@@ -6,14 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tonic::body::Body;
+use tonic::{Code, Status};
 use types::NodeId;
 
+use crate::credentials::server_name;
 use crate::{Answer, Answers, Authority, CallError, Host, Peers, Refusal, Service};
 
 pub(crate) const SEED: [u8; 32] = [7; 32];
@@ -192,6 +197,30 @@ async fn a_node_of_another_authority_is_not_heard() {
         matches!(refused, Err(CallError::Unreached(_))),
         "{refused:?}"
     );
+}
+
+#[tokio::test]
+async fn a_node_with_no_protocol_in_common_is_told_so() {
+    let served = served(&SEED).await;
+    // By hand: a line would name the versions of this build.
+    let credentials = Authority::new(&SEED).unwrap().credentials(ONE).unwrap();
+    let tls = TlsConnector::from(credentials.client());
+    let stream = TcpStream::connect(&served.address).await.unwrap();
+    let stream = TokioIo::new(tls.connect(server_name(TWO), stream).await.unwrap());
+    let (mut sender, connection) = handshake::<_, _, Body>(TokioExecutor::new(), stream)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post("https://node-2/anything")
+        .header("x-sarsen-protocol-oldest", "3")
+        .header("x-sarsen-protocol", "4")
+        .body(Body::empty())
+        .unwrap();
+    let answer = sender.send_request(request).await.unwrap();
+    let refusal = Status::from_header_map(answer.headers()).unwrap();
+    assert_eq!(refusal.code(), Code::FailedPrecondition);
+    let why = "it speaks protocols 2 to 2, and not 3 to 4";
+    assert_eq!(refusal.message(), why);
 }
 
 #[tokio::test]
