@@ -2,19 +2,45 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{Drive, Fault, Twin};
 use ledger::{ClusterSecret, Command, Ledger, LedgerConfig};
-use store::{Delete, Expect, NewUpload, Nobody, Properties, Put, SetConfig, Store, Versioning};
+use store::{
+    Delete, Expect, Holders, NewUpload, Nobody, Properties, Put, Sending, Sent, SetConfig, Store,
+    Versioning,
+};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use types::{
-    BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, StartId, StorageClass, Timestamp,
+    BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, Slot, StartId, StorageClass,
+    Timestamp,
 };
-use upkeep::{Follower, Pace, Upkeep, delete_bucket, renew_leases};
+use upkeep::{DeleteBucketError, Follower, Pace, Upkeep, delete_bucket, renew_leases};
+
+/// A process that is alone, and whose store never catches up with the ledger.
+struct Lagging;
+
+impl Holders for Lagging {
+    fn send(&self, slot: Slot, errand: Bytes) -> Sending<Result<Bytes, Sent>> {
+        Nobody.send(slot, errand)
+    }
+
+    fn send_all(&self, errand: Bytes) -> Sending<Vec<Result<Bytes, Sent>>> {
+        Nobody.send_all(errand)
+    }
+
+    fn are_none(&self) -> bool {
+        true
+    }
+
+    fn catch_up(&self) -> Sending<bool> {
+        Box::pin(ready(false))
+    }
+}
 
 fn drives(twins: &[Twin]) -> Vec<Arc<dyn Drive>> {
     let drive = |twin: &Twin| Arc::new(twin.clone()) as Arc<dyn Drive>;
@@ -22,7 +48,7 @@ fn drives(twins: &[Twin]) -> Vec<Arc<dyn Drive>> {
 }
 
 /// A ledger, and a store that holds all slots by it.
-async fn node_on(twins: &[Twin]) -> (Arc<Ledger>, Arc<Store>) {
+async fn node_on(twins: &[Twin], holders: Arc<dyn Holders>) -> (Arc<Ledger>, Arc<Store>) {
     let deployment = DeploymentId::from_bytes([7; 16]);
     let geometry = Geometry::new(2, 2).unwrap();
     let set = SetConfig {
@@ -33,7 +59,7 @@ async fn node_on(twins: &[Twin]) -> (Arc<Ledger>, Arc<Store>) {
         reduced: geometry,
         membership: Epoch::default(),
     };
-    let store = Arc::new(Store::new(deployment, vec![set], Arc::new(Nobody)));
+    let store = Arc::new(Store::new(deployment, vec![set], holders));
     let config = LedgerConfig::alone(drives(twins), ClusterSecret::make().unwrap(), 1);
     let ledger = Ledger::open(config).await.unwrap();
     ledger.ready(Duration::from_secs(10)).await.unwrap();
@@ -50,7 +76,7 @@ async fn node_on(twins: &[Twin]) -> (Arc<Ledger>, Arc<Store>) {
 #[tokio::test(start_paused = true)]
 async fn a_bucket_is_gone_before_its_uploads_are() {
     let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
-    let (ledger, store) = node_on(&twins).await;
+    let (ledger, store) = node_on(&twins, Arc::new(Nobody)).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
         created_ms: 1,
@@ -79,9 +105,29 @@ async fn a_bucket_is_gone_before_its_uploads_are() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_lags_behind_the_ledger_deletes_no_bucket() {
+    let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
+    let (ledger, store) = node_on(&twins, Arc::new(Lagging)).await;
+    let create = Command::CreateBucket {
+        name: "abc".into(),
+        created_ms: 1,
+    };
+    ledger.propose(create).await.unwrap();
+    let bucket = ledger.view().buckets.get("abc").unwrap().id();
+    let now = Timestamp::from_millis(1);
+    let deleted = delete_bucket(&ledger, &store, "abc", bucket, now).await;
+    let lags = store::Error::Unavailable("this node lags behind the ledger");
+    assert!(
+        matches!(&deleted, Err(DeleteBucketError::Store(error)) if *error == lags),
+        "{deleted:?}"
+    );
+    assert!(!ledger.view().buckets.get("abc").unwrap().deleting);
+}
+
+#[tokio::test(start_paused = true)]
 async fn tombstones_are_collected_without_a_restart() {
     let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
-    let (ledger, store) = node_on(&twins).await;
+    let (ledger, store) = node_on(&twins, Arc::new(Nobody)).await;
     let upkeep = Upkeep::start(Arc::clone(&store), Pace::default());
     let stats = upkeep.stats();
     tokio::spawn(renew_leases(ledger, Arc::clone(&store), Arc::clone(stats)));
