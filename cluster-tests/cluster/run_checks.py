@@ -9,6 +9,8 @@ from plan import needs
 
 # Far fewer than a busy machine does. A store that refuses everything has a faultless history too.
 WRITES_IN_A_SECOND = 2
+# Clients that try again hide a stall of any length: no request fails.
+PAUSE_SECONDS_MAX = 15
 
 
 def trial(lab, plan, fault, refusals=()):
@@ -92,6 +94,8 @@ def no_request_fails_during_a_rolling_restart(lab, plan):
     equal(failed, {}, "requests that failed")
     share = load.counts["retries"] / load.requests()
     equal(share < 0.005, True, f"retries for each request, {share:.2%}, are few")
+    pause = load.longest_pause()
+    equal(pause < PAUSE_SECONDS_MAX, True, f"the longest time without a write, {pause:.1f} s, is below {PAUSE_SECONDS_MAX} s")
 
 
 @check
