@@ -209,7 +209,7 @@ def holders(options, group, keys=32, rounds=12):
                 f"another: **{far - near:+.2f} ms** for a remote holder."]
 
 
-def rebuild(options, group, large=96):
+def rebuild(options, group, large=192):
     """How fast a replaced drive gets its shards back. Each byte is made of one of every data shard, and all
     drives are on one disk: the limit is what that writes, shared by all that is read and written."""
     bench, data_shards = options.bench, NODES * 4 - 4
@@ -228,15 +228,22 @@ def rebuild(options, group, large=96):
     group.processes[0] = group.start(0)
     group.until_it_serves(group.doors[0])
     began, early = time.monotonic(), size()
-    while group.metric("sarsen_drives_joining") or size() < lost * 0.99:
-        if time.monotonic() - began > 600:
-            raise SystemExit(f"{drive} is not whole after 10 minutes")
-        time.sleep(0.1)
-    seconds = time.monotonic() - began
+
+    def seconds_until(is_so):
+        while not is_so():
+            if time.monotonic() - began > 600:
+                raise SystemExit(f"{drive} is not whole after 10 minutes")
+            time.sleep(0.1)
+        return time.monotonic() - began
+
+    seconds = seconds_until(lambda: size() >= lost * 0.999)
+    cores = (group.cpu() - before) / seconds
+    votes = seconds_until(lambda: not group.metric("sarsen_drives_joining"))
     speed = (lost - early) / seconds
     return ["", f"A replaced drive had its {lost:.0f} MiB back after {seconds:.1f} s: {speed:.0f} MiB/s, "
                 f"**{speed / limit:.2f}** of what the disk allows ({limit:.0f} MiB/s; target ≥ 0.5, "
-                f"{bench.verdict(speed / limit, 0.5, True)}), with {(group.cpu() - before) / seconds:.1f} cores."]
+                f"{bench.verdict(speed / limit, 0.5, True)}), with {cores:.1f} cores. It voted after {votes:.1f} s, "
+                f"which makes {speed / limit * seconds / votes:.2f}."]
 
 
 def table(bench, results, names):
