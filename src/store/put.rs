@@ -45,7 +45,7 @@ pub trait Body: Send {
     /// The next bytes, or `None` at the end.
     fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Self::Error>> + Send;
 
-    /// If the bytes come encrypted: the salt of their key, which is kept beside them.
+    /// If the bytes come encrypted: the salt of their key, which is kept beside them. Random, and never the same twice.
     fn salt(&self) -> Option<Salt> {
         None
     }
@@ -139,9 +139,11 @@ impl ErasureSet {
         self.hear_of_drives(class).await;
         let geometry = self.geometry(class);
         let is_small = size == 0 || size <= INLINE_MAX && spot.part == 0;
-        let data = match is_small {
-            true => DataIds::inline()?,
-            false => self.data_ids.in_file()?,
+        let data = match (is_small, body.salt()) {
+            // As random as an id, and no secret: each draw is a call of the kernel.
+            (true, Some(salt)) => DataId::from_bytes(salt),
+            (true, None) => DataIds::inline()?,
+            (false, _) => self.data_ids.in_file()?,
         };
         let mut extent = Extent {
             number: spot.part,
