@@ -132,9 +132,9 @@ pub(crate) async fn write(
     })?;
     room.fill();
     body.catch_up(written.version).await?;
+    let etag = body.shown(written.etag);
     let lock = lock.as_ref();
     sealing::open_sums(lock, &mut written.checksums)?;
-    let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
     let answer = Answer::empty(StatusCode::OK).with(ETAG, &format!("\"{etag}\""));
     let answer = sealing::with_lock(answer, lock);
     let versioned = bucket.versioning != ledger::Versioning::Off;

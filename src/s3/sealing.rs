@@ -379,6 +379,8 @@ struct With<'a> {
     /// Of what came, if somebody will ask for it, and the store does not know it.
     md5: Option<Md5>,
     of_sum: Salt,
+    /// What the store summed, once it has.
+    sum: [u8; 16],
     /// What came since the store asked last, if the entity tag is made of that.
     plain: Option<Vec<Bytes>>,
     renewed: Option<Box<Renewal>>,
@@ -421,6 +423,7 @@ impl<'a, B: Body> Sealing<'a, B> {
             rest: Bytes::new(),
             md5: (summed && !lock.veils()).then(Md5::new),
             of_sum,
+            sum: [0; 16],
             plain: lock.veils().then(Vec::new),
             renewed: None,
             kept: None,
@@ -437,6 +440,11 @@ impl<'a, B: Body> Sealing<'a, B> {
     /// How many bytes the store gets.
     pub(crate) fn size(&self) -> u64 {
         self.size
+    }
+
+    /// The entity tag of what was written, as clients know it.
+    pub(crate) fn shown(&self, kept: Etag) -> Etag {
+        self.with.as_ref().map_or(kept, |with| Etag::Md5(with.sum))
     }
 
     /// Between the commit and its acknowledgement: a re-wrap that began by now may have passed this key before the version
@@ -507,6 +515,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
         let Some(with) = &mut self.with else {
             return self.body.finish(md5);
         };
+        with.sum = md5;
         let of_plain = match (&with.plain, with.md5.take()) {
             (Some(_), _) => md5,
             (None, Some(own)) => own.finalize().into(),
