@@ -135,9 +135,9 @@ impl Holder {
     }
 
     /// The last order of a lease.
-    pub(crate) fn last(&self, lease: Lease) -> Order {
-        let last = self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.last());
-        last.unwrap_or(Order::ZERO)
+    pub(crate) fn last(&self, lease: Lease) -> Result<Order, Error> {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.last())
+            .ok_or(GONE)
     }
 
     /// Issues nothing up to this order any more: a key comes from another set where it was issued.

@@ -236,8 +236,8 @@ impl Crossing {
     pub(crate) async fn hear<'a>(&'a self, spot: &'a Spot) -> Result<(Side<'a>, Side<'a>), Error> {
         let old = Side::hear(&self.old, spot).await?;
         let new = Side::hear(&self.new, spot).await?;
-        old.follow(&new);
-        new.follow(&old);
+        old.follow(&new)?;
+        new.follow(&old)?;
         Ok((old, new))
     }
 
@@ -257,7 +257,7 @@ impl Crossing {
                 let mut copied = new.known();
                 copied.retain(|head| head.born.epoch != old.decided.lease.epoch);
                 old.shut(&copied, None).await?;
-                new.follow(old);
+                new.follow(old)?;
                 return Ok(&self.new);
             }
             // If the old home lacks something it was being emptied.
@@ -271,13 +271,13 @@ impl Crossing {
             if in_new.len() == in_old.len() {
                 old.keep(&in_old).await?;
             }
-            new.follow(old);
+            new.follow(old)?;
             new.shut(&old.known(), None).await?;
-            old.follow(new);
+            old.follow(new)?;
             return Ok(&self.old);
         }
         old.shut(&[], Some(born)).await?;
-        new.follow(old);
+        new.follow(old)?;
         Ok(&self.new)
     }
 }
@@ -324,9 +324,10 @@ impl<'a> Side<'a> {
 
     /// Goes on behind what the other side has ordered. Each set counts for itself, and a bar names births of both: it
     /// would vouch for a row that was cut off here, if that had the order of a birth there.
-    pub(crate) fn follow(&self, other: &Side<'_>) {
-        let last = other.set.holder.last(other.decided.lease);
+    pub(crate) fn follow(&self, other: &Side<'_>) -> Result<(), Error> {
+        let last = other.set.holder.last(other.decided.lease)?;
         self.set.holder.skip(self.decided.lease, last);
+        Ok(())
     }
 
     /// Sees to it that no tombstone on drives that were not heard will ever take these versions away.

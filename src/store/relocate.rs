@@ -292,7 +292,7 @@ impl Crossing {
             };
             self.arrive(&new, copy).await?;
         }
-        old.follow(&new);
+        old.follow(&new)?;
         old.take_away(&versions).await?;
         old.bar(old.born()).await?;
         Ok(Leave::Moved)
