@@ -93,9 +93,11 @@ pub(crate) fn weigh(rows: &[Seen]) -> Vec<Standing> {
         let (Some(row), Some(standing)) = (rows.get(at), standings.get_mut(at)) else {
             continue;
         };
+        // A name is a birth. A later row may have the order of one in another set, from which its key has moved.
+        let is_named = row.head.born == row.head.order && named.contains(&row.head.order);
         if row.stale {
             *standing = Standing::Void;
-        } else if row.settled || row.on_write_quorum() || named.contains(&row.head.order) {
+        } else if row.settled || row.on_write_quorum() || is_named {
             *standing = Standing::Decided;
             decided.push(&row.head);
             if !is_blind(&row.head) {

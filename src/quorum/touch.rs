@@ -220,6 +220,19 @@ mod tests {
     }
 
     #[test]
+    fn a_name_vouches_for_a_birth_and_for_no_other_row_of_that_order() {
+        let (first, next) = (versioned(2, 2).after(1, 0), versioned(2, 2).after(3, 2));
+        let cut_off = Head {
+            order: at(2),
+            ..first
+        };
+        let all = [settled(next), settled(first)];
+        let one = [settled(next), fresh(cut_off), settled(first)];
+        let ballot = votes(&[Some(&one), Some(&all), Some(&all), Some(&all)]);
+        assert_eq!(history(first_touch(&ballot, Want::All)).void, [cut_off]);
+    }
+
+    #[test]
     fn copies_on_a_joining_drive_count_but_their_lack_denies_nothing() {
         let head = null(2, 2).at(2);
         let mut ballot = votes(&[Some(&[fresh(head)]), Some(&[fresh(head)]), None, None]);
