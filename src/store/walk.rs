@@ -10,7 +10,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use drive::{Register, Settles, Space, Status};
+use drive::{Register, Settles, Space};
 use futures_util::future::join_all;
 use quorum::{Places, Rule, left_out};
 use types::{DeploymentId, Epoch, Head, Kind, Placed, Slot};
@@ -21,7 +21,7 @@ use crate::heal::{Aim, Depth, Healed, heal};
 use crate::holder::Lease;
 use crate::place::home;
 use crate::seats::raise_all;
-use crate::set::ErasureSet;
+use crate::set::{ErasureSet, Voice};
 use crate::slots::Slots;
 use crate::union::{Group, Union};
 
@@ -291,10 +291,7 @@ impl Walk {
     fn note_sound(&mut self, set: &ErasureSet, stage: &Stage, slots: Slots) {
         let raised = stage.leases.iter().map(|(_, raised)| *raised);
         let heard = raised.fold(stage.union.heard(), Places::and);
-        let votes = |place: &usize| {
-            let drive = set.drives.get(*place);
-            drive.is_some_and(|drive| drive.status() != Status::Joining)
-        };
+        let votes = |place: &usize| set.voice(*place) == Voice::Votes;
         let good = match heard.iter().filter(votes).count() >= set.standard.read_quorum() {
             true => heard.without(stage.lacking),
             false => Places::NONE,
