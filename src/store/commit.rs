@@ -375,6 +375,11 @@ impl Flight {
     /// Sends it again to the drives that refused it, or all anew if too few are left for its code.
     async fn try_again(&mut self) {
         tokio::time::sleep(RETRY_AFTER).await;
+        // The drives that are asked again may be those that cannot tell.
+        if self.set.holder.lease(self.lease.fence.slot) != Ok(self.lease) {
+            self.fenced = true;
+            return;
+        }
         if self.reshape().await {
             return;
         }

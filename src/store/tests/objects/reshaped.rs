@@ -88,3 +88,26 @@ async fn a_write_whose_staged_files_are_gone_lets_go_of_its_key() {
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
     put(&store, "k", b"after").await;
 }
+
+/// Fails if a commit outlives its lease because it asks none but drives that are away.
+#[tokio::test(start_paused = true)]
+async fn a_write_that_lacks_drives_ends_with_its_lease() {
+    let rig = Rig::new(2, 2);
+    let (store, request) = (rig.store(1), put_of(3));
+    for twin in &rig.twins[1..] {
+        twin.fail(Fault::LateCommits);
+    }
+    let go = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        for twin in &rig.twins[1..] {
+            twin.fail(Fault::Offline);
+            twin.wipe();
+        }
+        grant(&store, 2);
+    };
+    let (written, ()) = tokio::join!(try_put(&store, "k", &request, b"abc"), go);
+    assert!(
+        format!("{written:?}").contains("another holder"),
+        "{written:?}"
+    );
+}
