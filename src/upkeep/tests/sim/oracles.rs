@@ -34,16 +34,12 @@ pub(crate) async fn compare_views(world: Arc<World>, ledger: Arc<Ledger>) {
         if !world.states.lock().contains_key(&index) {
             tracing::debug!(at = ?world.net.age(), moves = ?view.pools.moves, "entry {index:x}");
         }
-        if *world
-            .states
-            .lock()
-            .entry(index)
-            .or_insert_with(|| Arc::clone(&view))
-            != view
-        {
-            world
-                .net
-                .alarm(format!("nodes differ on entry {index} of the ledger"));
+        let mut states = world.states.lock();
+        let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
+        if *first != view {
+            tracing::debug!(at = ?world.net.age(), "first {first:?}, now {view:?}");
+            let what = format!("nodes differ on entry {index} of the ledger");
+            world.net.alarm(what);
         }
     }
 }
