@@ -1,5 +1,6 @@
 //! What a node answers the others.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -27,7 +28,13 @@ impl Ledger {
         let unread = || Error::Refused("the request is not understood");
         let (request, generation) = request.split_last_chunk().ok_or_else(unread)?;
         let request = serde_json::from_slice(request).map_err(|_| unread())?;
-        self.hear(u16::from_be_bytes(*generation), &request).await?;
+        let generation = u16::from_be_bytes(*generation);
+        self.hear(generation, &request).await?;
+        match &request {
+            Request::Append(append) => self.may_follow(from, append.vote, generation).await?,
+            Request::Snapshot(part) => self.may_follow(from, part.vote, generation).await?,
+            _ => {}
+        }
         let reply = self.reply(from, request).await?;
         serde_json::to_vec(&reply).map_err(|error| Error::Raft(error.to_string()))
     }
@@ -105,17 +112,22 @@ impl Ledger {
                 reached.map_err(|error| failed(&error))?;
                 Reply::Reach
             }
-            Request::Meet => {
-                // The first entry names the founders; the next one is that of their first leader.
-                let last = self.log.last();
-                Reply::Meet {
-                    founded: last.is_some_and(|last| last.index > 0),
-                    votes: !self.newcomer.load(Ordering::SeqCst),
-                    generation: self.view().generation,
-                    last,
-                }
-            }
+            Request::Meet => self.introduce(),
         })
+    }
+
+    fn introduce(&self) -> Reply {
+        // The first entry names the founders; the next one is that of their first leader.
+        let last = self.log.last();
+        let members = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        Reply::Meet {
+            founded: last.is_some_and(|last| last.index > 0),
+            votes: !self.newcomer.load(Ordering::SeqCst),
+            generation: self.view().generation,
+            last,
+            vote: self.log.vote(),
+            voters: members.membership().get_joint_config().clone(),
+        }
     }
 
     fn lend(&self, after: u64) -> Result<Vec<Entry<TypeConfig>>, Error> {

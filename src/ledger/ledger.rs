@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use drive::Drive;
@@ -119,6 +119,8 @@ pub struct Ledger {
     pub(crate) newcomer: AtomicBool,
     /// Whether it has met a node with a ledger as a newcomer: then it founds none.
     pub(crate) latecomer: AtomicBool,
+    /// Done once it has said that it follows no leader.
+    pub(crate) unvouched: Once,
     /// Counts those who asked for a barrier.
     barriers: AtomicU64,
     /// How many of them had asked when the last barrier began that was reached.
@@ -149,12 +151,13 @@ impl Ledger {
         let (drives, added) = (config.drives, &config.added);
         let (mut mirror, records) = Mirror::open(drives, added, sealer.clone(), others).await?;
         mirror.wait_for_drives(true);
-        let (log, machine) = open(mirror, &records)?;
+        let (mut log, machine) = open(mirror, &records)?;
         let found = log.last();
         let newcomer = !alone && is_newcomer(&records);
         let latecomer = is_latecomer(&records);
         if newcomer && !latecomer {
             machine.note_newcomer(true).await?;
+            log.deny_vote().await?;
         }
         let mut raft_config = raft_config(alone, config.snapshot_every)?;
         // One that may have forgotten what it promised does not ask for votes either.
@@ -193,6 +196,7 @@ impl Ledger {
             detour: Detour::default(),
             newcomer: AtomicBool::new(newcomer),
             latecomer: AtomicBool::new(latecomer),
+            unvouched: Once::new(),
             barriers: AtomicU64::new(0),
             reached: tokio::sync::Mutex::new(0),
             current: Mutex::new(Instant::now()),

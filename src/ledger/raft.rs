@@ -160,6 +160,20 @@ impl LogStore {
         last.or(log.purged)
     }
 
+    /// The vote that is on the drives, if it is for anybody.
+    pub(crate) fn vote(&self) -> Option<Vote<u64>> {
+        self.log.read().vote.filter(|vote| *vote != Vote::default())
+    }
+
+    /// Writes down that there is no vote: a drive that was away when all was forgotten would bring an old one back.
+    pub(crate) async fn deny_vote(&mut self) -> Result<(), Error> {
+        if self.log.read().vote.is_some() {
+            return Ok(());
+        }
+        let saved = self.save_vote(&Vote::default()).await;
+        saved.map_err(|error| Error::Raft(error.to_string()))
+    }
+
     /// Some of the entries behind `after`, up to one that was applied; none if the next one is not here.
     pub(crate) fn committed_after(
         &self,

@@ -1,15 +1,17 @@
 //! How nodes come to the ledger. Those that have no records found it together if a majority has none,
 //! and no node that ever answered had any.
-//! A node that comes later, or lost its records, is fed by the leader, and votes only when it holds
-//! what was committed by then: before, it might vote against what it had promised.
+//! A node that comes later, or lost its records, is fed by a leader for whom others vouch, and votes only when it holds
+//! what was committed by then: else it might act against what it had promised.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
-use openraft::{BasicNode, ChangeMembers, LogId};
+use futures_util::stream::FuturesUnordered;
+use openraft::{BasicNode, ChangeMembers, LogId, Vote};
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
@@ -167,6 +169,54 @@ impl Ledger {
         } else {
             Met::Few
         }
+    }
+
+    /// A node without a vote on its drives may have helped to replace this leader, and would now help it to commit. It
+    /// follows only if the voters who do not say that they know of no later one are too few to have elected any.
+    pub(crate) async fn may_follow(
+        &self,
+        leader: u64,
+        its: Vote<u64>,
+        its_generation: u16,
+    ) -> Result<(), Error> {
+        if !self.newcomer.load(Ordering::SeqCst) || self.log.vote().is_some() {
+            return Ok(());
+        }
+        let others = self.nodes.keys().filter(|node| **node != self.node);
+        let meet = |node: &u64| {
+            let (node, link) = (*node, self.link(*node));
+            async move { (node, link.ask(&Request::Meet, MEET_WAIT).await) }
+        };
+        let mut replies: FuturesUnordered<_> = others.map(meet).collect();
+        let (mut electors, mut vouch) = (Vec::new(), BTreeSet::new());
+        while let Some((node, reply)) = replies.next().await {
+            if let Ok(Reply::Meet {
+                generation,
+                vote: Some(vote),
+                voters,
+                ..
+            }) = reply
+                && generation == its_generation
+                && vote.leader_id() <= its.leader_id()
+            {
+                vouch.insert(node);
+                if node == leader {
+                    electors = voters;
+                }
+            }
+            let are_too_few = |all: &BTreeSet<u64>| 2 * all.difference(&vouch).count() <= all.len();
+            if !electors.is_empty() && electors.iter().all(are_too_few) {
+                return Ok(());
+            }
+        }
+        self.unvouched.call_once(|| {
+            tracing::warn!(
+                leader,
+                ?vouch,
+                "this node has no ledger, and learns it once more nodes vouch for the leader"
+            );
+        });
+        Err(Error::Refused("too few nodes vouch for this leader"))
     }
 
     /// As the leader: takes in a node that is not a member, lets those vote that learned enough, and others go.

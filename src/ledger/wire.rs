@@ -1,6 +1,7 @@
 //! What the nodes of a ledger say to each other, as JSON, and Raft's use of it. How it travels, and
 //! who is at the other end, is the caller's affair: see [`Wire`].
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, Entry, LogId};
+use openraft::{BasicNode, Entry, LogId, Vote};
 use serde::{Deserialize, Serialize};
 
 use crate::answered::Applied;
@@ -117,6 +118,11 @@ pub(crate) enum Reply {
         votes: bool,
         generation: u16,
         last: Option<LogId<u64>>,
+        /// Whom it follows, or wants for a leader; none if it has not taken part yet, or has forgotten.
+        vote: Option<Vote<u64>>,
+        /// The voters as it knows them: two sets while they change.
+        #[serde(default)]
+        voters: Vec<BTreeSet<u64>>,
     },
 }
 

@@ -295,6 +295,27 @@ async fn a_node_that_lost_its_drives_is_fed_before_it_votes() {
 }
 
 #[tokio::test]
+async fn a_node_that_lost_its_drives_helps_no_leader_that_it_had_replaced() {
+    let cluster = Cluster::form(3).await;
+    let old = cluster.leader().await;
+    let (wiped, other) = (cluster.others(&[old])[0], cluster.others(&[old])[1]);
+    cluster.cut(old);
+    cluster.ledger(other).propose(create("kept")).await.unwrap();
+    cluster.crash(wiped).await;
+    cluster.wipe(wiped);
+    cluster.mend(old);
+    cluster.cut(other);
+    cluster.start(wiped).await;
+    let stale = cluster.ledger(old).ready(Duration::from_secs(4)).await;
+    assert!(stale.is_err(), "the two of them are no majority");
+    cluster.mend(other);
+    for node in 1..=3 {
+        cluster.ledger(node).ready(SOON).await.unwrap();
+        assert!(cluster.ledger(node).view().buckets.contains_key("kept"));
+    }
+}
+
+#[tokio::test]
 async fn a_majority_founds_the_ledger_and_the_last_node_comes_later() {
     let cluster = Cluster::new(3);
     cluster.start(1).await;
