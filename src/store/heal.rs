@@ -114,6 +114,10 @@ pub(crate) async fn heal(
         register: Arc::clone(register),
         slot,
     };
+    let depth = match set.unhealed.contains(register.as_bytes()) {
+        true => Depth::Shards,
+        false => depth,
+    };
     let patient = Patient {
         set,
         whose,
@@ -122,6 +126,9 @@ pub(crate) async fn heal(
     };
     let began = Instant::now();
     let healed = patient.treat().await;
+    if depth == Depth::Shards {
+        remember(set, register, &healed);
+    }
     if healed.as_ref().is_ok_and(|healed| healed.lost > 0) {
         set.counters.lost();
         tracing::error!(?register, "something is lost: too few good shards are left");
@@ -132,6 +139,17 @@ pub(crate) async fn heal(
         healed: &healed,
     });
     healed
+}
+
+/// Sees to it that no recount passes by what a look at all shards left undone.
+fn remember(set: &ErasureSet, register: &Register, healed: &Result<Healed, Error>) {
+    match healed {
+        Ok(healed) if healed.clean => set.unhealed.remove(register),
+        // Of a drive that is away nothing is known, be it good or bad.
+        Ok(healed) if healed.lost == 0 && healed.lacking.len() <= set.away() => {}
+        _ if set.unhealed.insert(register) => set.hints.give_up(),
+        _ => {}
+    }
 }
 
 /// What heal ends with that gave way before it knew how the register is.

@@ -51,6 +51,7 @@ mod slots;
 mod store;
 mod sweep;
 mod travel;
+mod unhealed;
 mod union;
 mod upload;
 mod uploads;

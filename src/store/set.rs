@@ -27,6 +27,7 @@ use crate::laggards::Laggards;
 use crate::md5::Md5Lanes;
 use crate::shards::state_of;
 use crate::slots::Slots;
+use crate::unhealed::Unhealed;
 
 /// Another drive is asked when those asked so far leave this much silence.
 pub(crate) const HEDGE_AFTER: Duration = Duration::from_millis(80);
@@ -65,6 +66,7 @@ pub(crate) struct ErasureSet {
     pub(crate) md5: Arc<Md5Lanes>,
     pub(crate) data_ids: DataIds,
     pub(crate) hints: Hints,
+    pub(crate) unhealed: Unhealed,
     pub(crate) laggards: Laggards,
     /// For heals that write shard files again, and for those that verify them: neither waits for the other.
     pub(crate) mending: Room,
@@ -138,6 +140,7 @@ impl ErasureSet {
             counters: Arc::clone(&shared.counters),
             data_ids: DataIds::default(),
             hints: Hints::default(),
+            unhealed: Unhealed::default(),
             laggards: Laggards::new(config.drives.len()),
             mending: Room::new(),
             verifying: Room::new(),

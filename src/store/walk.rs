@@ -311,7 +311,8 @@ impl Walk {
 
     /// Whether a register needs a look of all drives at once.
     fn suspicious(&self, set: &ErasureSet, group: &Group, slot: Option<Slot>) -> bool {
-        if self.depth == Depth::Shards || !group.agrees() {
+        if self.depth == Depth::Shards || !group.agrees() || set.unhealed.contains(&group.register)
+        {
             return true;
         }
         // Its upload may be over.

@@ -255,23 +255,48 @@ mod tests {
         assert!(is_whole(&store).await);
     }
 
+    /// Fails if a recount, which reads no shard by itself, overrules the scrub.
     #[tokio::test(start_paused = true)]
     async fn what_is_lost_is_counted_and_never_called_healed() {
+        for size in [900, 500_000] {
+            let twins = twins();
+            let store = store(&twins, 1);
+            put(&store, "k", size).await;
+            let upkeep = Upkeep::start(Arc::clone(&store), pace());
+            let stats = upkeep.stats();
+            seconds(10).await;
+            for twin in &twins[..3] {
+                flip(&store, twin, "k").await;
+            }
+            seconds(3_600).await;
+            let recounts = stats.recounts();
+            store.grant(Slot::new(0), Epoch::new(0, 2));
+            seconds(700).await;
+            assert!(stats.scrubs() == 1 && stats.recounts() > recounts);
+            assert_eq!((stats.lost(), stats.unhealed()), (1, 1), "{size}");
+            assert!(!stats.healed() && store.counters().unrecoverable() > 0);
+            put(&store, "k", size).await;
+            seconds(700).await;
+            assert_eq!((stats.lost(), stats.healed()), (0, true), "it is replaced");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_bad_shard_that_cannot_be_replaced_now_is_not_forgotten() {
         let twins = twins();
         let store = store(&twins, 1);
-        put(&store, "k", 900).await;
-        for twin in &twins[..3] {
-            flip(&store, twin, "k").await;
-        }
-        let pace = Pace {
-            scrub_every: Duration::ZERO,
-            ..pace()
-        };
-        let upkeep = Upkeep::start(Arc::clone(&store), pace);
-        seconds(20).await;
-        assert!(upkeep.stats().scrubs() > 0);
-        assert_eq!((upkeep.stats().lost(), upkeep.stats().unhealed()), (1, 1));
-        assert!(store.counters().unrecoverable() > 0);
+        put(&store, "k", 500_000).await;
+        let upkeep = Upkeep::start(Arc::clone(&store), pace());
+        seconds(10).await;
+        flip(&store, &twins[0], "k").await;
+        twins[0].fail(Fault::Full);
+        assert!(!is_whole(&store).await);
+        seconds(60).await;
+        assert!(!upkeep.stats().healed());
+        twins[0].mend(Fault::Full);
+        seconds(120).await;
+        assert_eq!(upkeep.stats().repaired(), 1);
+        assert!(upkeep.stats().healed());
     }
 
     #[tokio::test(start_paused = true)]
