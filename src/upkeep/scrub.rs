@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use store::{Census, Depth, Store};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::pace::{Pace, Paces, pause};
 use crate::stats::UpkeepStats;
@@ -16,6 +16,8 @@ const KEEP_EVERY: Duration = Duration::from_secs(60);
 
 /// Between two scrubs at least.
 const REST_MIN: Duration = Duration::from_secs(1);
+/// How long it waits for a drive that is away, whose shards it would pass by. Longer than a node takes to start again.
+const PATIENCE: Duration = Duration::from_secs(3600);
 
 /// How far the scrub is: `seconds since 1970 of the last end (8, little endian) ‖ position`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -64,7 +66,9 @@ async fn scrub(store: &Store, paces: &Paces, stats: &UpkeepStats, progress: &mut
     let mut walk = store.walk(Depth::Shards, Some(&progress.position));
     let mut before = Census::default();
     let mut kept = Instant::now();
+    let mut missed = 0;
     loop {
+        missed = wait_for_drives(store, paces.now(), missed).await;
         let began = Instant::now();
         let more = walk.step().await;
         let census = walk.census();
@@ -86,6 +90,16 @@ async fn scrub(store: &Store, paces: &Paces, stats: &UpkeepStats, progress: &mut
         ended: now(),
         position: Vec::new(),
     };
+}
+
+/// Waits while more drives are away than were `missed` before, and says how many are then. It gives up in the end: what
+/// is left matters most while a drive is dead.
+async fn wait_for_drives(store: &Store, pace: Pace, missed: usize) -> usize {
+    let deadline = Instant::now() + PATIENCE.min(pace.scrub_every);
+    while store.away() > missed && Instant::now() < deadline {
+        sleep(pace.look_every).await;
+    }
+    store.away()
 }
 
 /// How long to wait. A clock that was set back does not put the scrub off for longer than that.

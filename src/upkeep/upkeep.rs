@@ -255,6 +255,23 @@ mod tests {
         assert!(is_whole(&store).await);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_scrub_waits_for_a_drive_but_not_for_ever() {
+        let twins = twins();
+        let store = store(&twins, 1);
+        put(&store, "k", 500_000).await;
+        flip(&store, &twins[0], "k").await;
+        twins[0].fail(Fault::Offline);
+        let upkeep = Upkeep::start(Arc::clone(&store), pace());
+        seconds(4_000).await;
+        twins[0].mend(Fault::Offline);
+        seconds(10).await;
+        assert_eq!((upkeep.stats().repaired(), upkeep.stats().scrubs()), (1, 1));
+        twins[0].fail(Fault::Offline);
+        seconds(7_300).await;
+        assert_eq!(upkeep.stats().scrubs(), 2);
+    }
+
     /// Fails if a recount, which reads no shard by itself, overrules the scrub.
     #[tokio::test(start_paused = true)]
     async fn what_is_lost_is_counted_and_never_called_healed() {

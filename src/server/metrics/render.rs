@@ -315,7 +315,7 @@ fn heal(page: &mut Page, heal: HealFacts) {
     );
     counter(
         "sarsen_scrubs_total",
-        "Scrubs that read every shard.",
+        "Scrubs that read every shard of the drives that answered.",
         heal.scrubs,
     );
     let mut gauge = |name, help, value: u64| page.single(name, Kind::Gauge, help, value);
