@@ -365,6 +365,12 @@ impl Patient<'_> {
         let mut repaired = 0;
         for version in &history.versions {
             healed.rows += 1;
+            // Whatever can be done about it now: with a vote such a drive would deny the version.
+            let lacks = |place: &usize| {
+                let rows = asked.ballot.rows_of(*place);
+                rows.iter().all(|row| row.head != version.head)
+            };
+            healed.lacking = healed.lacking.or(readable.iter().filter(lacks).collect());
             if version.head.placed == Placed::Parts {
                 let mended = self.mend_parts(lease, asked, version).await?;
                 healed.whole += u64::from(mended.whole);
@@ -393,16 +399,8 @@ impl Patient<'_> {
                         write_again(set, &self.whose, head, (sources, stale), room).await?;
                     repaired += commit_again(self.set, lease, parcel).await;
                 }
-                HealPlan::Unrecoverable { .. } => {
-                    healed.lost += 1;
-                    // Whoever has the row says truly that there is such a version.
-                    let has = |place: &usize| {
-                        let rows = asked.ballot.rows_of(*place);
-                        rows.iter().any(|row| row.head == version.head)
-                    };
-                    let holders: Places = readable.iter().filter(has).collect();
-                    healed.lacking = healed.lacking.or(readable.without(holders));
-                }
+                // Whoever has the row says truly that there is such a version.
+                HealPlan::Unrecoverable { .. } => healed.lost += 1,
                 HealPlan::Wait { unknown } => healed.lacking = healed.lacking.or(unknown),
             }
         }

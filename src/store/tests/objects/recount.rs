@@ -174,6 +174,26 @@ async fn what_a_drive_acknowledged_before_it_was_admitted_does_not_count() {
     }
 }
 
+/// Fails if only the drives that are not heard count as lacking: the new one and the one that missed the write would
+/// be a read quorum that knows of no such key.
+#[tokio::test(start_paused = true)]
+async fn an_object_that_cannot_be_had_yet_keeps_a_drive_joining() {
+    for size in [3_000, 300_000] {
+        let rig = Rig::new(2, 2);
+        rig.twins[0].fail(Fault::Offline);
+        let store = rig.store(1);
+        put(&store, "k", &content(size, 1)).await;
+        calm().await;
+        rig.twins[0].mend(Fault::Offline);
+        rig.twins[1].wipe();
+        rig.twins[1].fail(Fault::Joining);
+        rig.twins[3].fail(Fault::Offline);
+        assert_eq!(sound(&store).await, [2], "one shard of two");
+        rig.twins[3].mend(Fault::Offline);
+        assert_eq!(sound(&store).await, [0, 1, 2, 3]);
+    }
+}
+
 /// Fails if a drive gets the row of an object whose part cannot be brought yet: it would vote, and
 /// the next recount would find all rows alike and call the object healed.
 #[tokio::test(start_paused = true)]

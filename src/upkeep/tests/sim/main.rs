@@ -43,7 +43,7 @@ const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
 const WORLDS_MAX: u64 = 10_000;
 /// `docs/soak.md` says what each of them found.
-const ONCE_WRONG: [u64; 9] = [
+const ONCE_WRONG: [u64; 10] = [
     134_154_788_678_073,
     3_746_309_295_346,
     23_418_312_994_780,
@@ -53,6 +53,7 @@ const ONCE_WRONG: [u64; 9] = [
     233_819_489_765_514,
     88_614_572_431_265,
     900_000_004_269,
+    920_000_001_186,
 ];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
