@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Lets drives vote once a recount found everything on them, and says meanwhile how far it is.
-/// Looks now and then whether drives are still there. Ends with the recounts.
+/// Looks now and then whether drives are still there, and after each scrub at their copies of the ledger. Ends with the recounts.
 pub(crate) async fn watch(
     formed: Arc<Formed>,
     ledger: Arc<Ledger>,
@@ -34,6 +34,7 @@ pub(crate) async fn watch(
     mut sound: watch::Receiver<Vec<Seat>>,
 ) {
     let mut ticks = interval(LOOK_EVERY);
+    let mut scrubs = 0;
     loop {
         tokio::select! {
             changed = sound.changed() => {
@@ -51,6 +52,11 @@ pub(crate) async fn watch(
                 join_all(formed.local().iter().map(|drive| drive.look())).await;
                 let_vote(&formed, &ledger, &store).await;
                 say(&formed, &store, &stats, colleagues.as_ref());
+                if std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs
+                    && let Err(error) = ledger.make_copies_good().await
+                {
+                    tracing::warn!(%error, "the ledger's copies were not scrubbed");
+                }
             }
         }
     }
