@@ -1,5 +1,6 @@
 """Drives replaced and rolled back: everything is made whole again, as the census says, and only then called healed."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -109,6 +110,48 @@ def a_drive_put_back_from_a_copy_does_not_vote_before_it_is_rebuilt():
         if "knows less than its peers remember" not in server.log.read_text():
             raise AssertionError("the rolled-back drive was not recognised")
         verify(server, bucket, want, "with a drive rolled back")
+        healed(server)
+        server.stop()
+        census(server)
+
+
+@check
+def more_drives_than_parity_that_forgot_what_they_synced_are_named_and_nothing_old_is_served():
+    with Server() as server:
+        s3, bucket = server.client(), server.bucket()
+        s3.put_object(Bucket=bucket, Key="key", Body=b"old")
+        server.stop()
+        liars = server.drives[:3]
+        for drive in liars:
+            subprocess.run(["cp", "-a", drive, drive.with_suffix(".synced")], check=True)
+        server.start()
+        s3.put_object(Bucket=bucket, Key="key", Body=b"new")
+        server.stop()
+        for drive in liars:
+            shutil.rmtree(drive)
+            drive.with_suffix(".synced").rename(drive)
+        with contextlib.suppress(AssertionError):
+            server.start()
+        equal(server.process.poll(), 1, "how the start ends")
+        told = [line for line in server.log.read_text().splitlines() if "knows less than its peers remember" in line]
+        equal([any(str(drive) in line for line in told) for drive in server.drives], [True, True, True, False], "who is named")
+
+
+@check
+def a_scrub_finds_a_damaged_copy_of_the_ledger():
+    with Server(variables={**PUBLIC, "SARSEN_HEAL_BITROTSCAN": "on"}) as server:
+        s3 = server.client()
+        # So many that no walk over objects begins in the block that is damaged.
+        for _ in range(300):
+            server.bucket(s3)
+        server.stop()
+        server.start()
+        healed(server)
+        run = max(server.drives[0].glob("index/runs/*.run"), key=lambda path: path.stat().st_size)
+        with open(run, "r+b") as file:
+            byte = os.pread(file.fileno(), 1, 100)
+            os.pwrite(file.fileno(), flipped(byte, 0), 100)
+        soon("the damage is gone", lambda: not run.exists(), HEAL_SECONDS)
         healed(server)
         server.stop()
         census(server)
