@@ -401,7 +401,10 @@ impl Patient<'_> {
                 }
                 // Whoever has the row says truly that there is such a version.
                 HealPlan::Unrecoverable { .. } => healed.lost += 1,
-                HealPlan::Wait { unknown } => healed.lacking = healed.lacking.or(unknown),
+                HealPlan::Wait { unknown } => {
+                    let bad = (0..shards.len()).filter(|at| shards.get(*at) == Some(&Shard::Bad));
+                    healed.lacking = healed.lacking.or(unknown).or(bad.collect());
+                }
             }
         }
         healed.repaired += repaired;

@@ -1,15 +1,15 @@
 //! Registers whose shards were read, and that heal could not make whole.
 //!
 //! A recount reads no shard, and would find them whole: it reads those that are listed here, until they are
-//! good or gone. The list is lost with the process, and a read or the next scrub finds them again.
+//! good or gone. The list is lost with the process or the slot, and a read or the next scrub finds them again.
 
 use std::collections::BTreeSet;
 
 use drive::Register;
 use parking_lot::Mutex;
 
-/// Each recount reads them all, and one is enough for it not to say "healed".
-const UNHEALED_MAX: usize = 1_000;
+/// Each recount reads them all. Those that make room for others are left to the next scrub.
+const UNHEALED_MAX: usize = 10_000;
 
 /// A bounded set of registers.
 #[derive(Default)]

@@ -194,6 +194,22 @@ async fn an_object_that_cannot_be_had_yet_keeps_a_drive_joining() {
     }
 }
 
+/// Fails if bad shards are forgotten over the drive that is away: all rows agree when it is back.
+#[tokio::test(start_paused = true)]
+async fn what_a_scrub_could_not_repair_the_next_recount_does() {
+    let rig = Rig::new(2, 2);
+    let store = rig.store(1);
+    put(&store, "k", &content(300_000, 1)).await;
+    calm().await;
+    let data = find(&store, "k").await.unwrap().head.data;
+    assert!(rig.twins[0].flip_shard(data, 40) && rig.twins[1].flip_shard(data, 40));
+    rig.twins[3].fail(Fault::Offline);
+    assert_eq!(walk(&store, Depth::Shards).await.repaired, 0);
+    rig.twins[3].mend(Fault::Offline);
+    assert_eq!(walk(&store, Depth::Rows).await.repaired, 2);
+    assert_eq!(walk(&store, Depth::Rows).await.examined, 0);
+}
+
 /// Fails if a drive gets the row of an object whose part cannot be brought yet: it would vote, and
 /// the next recount would find all rows alike and call the object healed.
 #[tokio::test(start_paused = true)]
