@@ -30,6 +30,8 @@ pub(crate) struct Union {
     cursors: Vec<(Cursor, Sight)>,
     /// Everything before it was shown.
     at: Vec<u8>,
+    /// The drives that were blind somewhere: what they alone hold there was not shown.
+    blinded: Places,
 }
 
 /// One register.
@@ -92,6 +94,7 @@ impl Union {
             set: Arc::clone(set),
             cursors: (0..set.len()).map(cursor).collect(),
             at,
+            blinded: Places::NONE,
         }
     }
 
@@ -111,6 +114,11 @@ impl Union {
         let heard = |(_, sight): &&(Cursor, Sight)| *sight != Sight::Gone;
         let heard = self.cursors.iter().filter(heard);
         heard.map(|(cursor, _)| cursor.place).collect()
+    }
+
+    /// Those of them that showed all they hold.
+    pub(crate) fn witnesses(&self) -> Places {
+        self.heard().without(self.blinded)
     }
 
     /// The next register. `None` at the end.
@@ -191,6 +199,7 @@ impl Union {
                     Err(drive::Error::Corrupt(why)) => {
                         tracing::warn!(place = cursor.place, why, "damage in a drive's index");
                         *sight = Sight::Blind;
+                        self.blinded = self.blinded.or([cursor.place].into_iter().collect());
                     }
                     Err(error) => {
                         tracing::warn!(place = cursor.place, %error, "a drive dropped out of a walk");

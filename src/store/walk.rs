@@ -292,7 +292,8 @@ impl Walk {
         let raised = stage.leases.iter().map(|(_, raised)| *raised);
         let heard = raised.fold(stage.union.heard(), Places::and);
         let votes = |place: &usize| set.voice(*place) == Voice::Votes;
-        let good = match heard.iter().filter(votes).count() >= set.standard.read_quorum() {
+        let witnesses = heard.and(stage.union.witnesses()).iter().filter(votes);
+        let good = match witnesses.count() >= set.standard.read_quorum() {
             true => heard.without(stage.lacking),
             false => Places::NONE,
         };

@@ -194,6 +194,23 @@ async fn an_object_that_cannot_be_had_yet_keeps_a_drive_joining() {
     }
 }
 
+/// Fails if a drive that cannot read its index counts for the read quorum: nobody would show the key.
+#[tokio::test(start_paused = true)]
+async fn a_blind_drive_vouches_for_no_rebuild() {
+    let rig = Rig::new(2, 2);
+    rig.twins[0].fail(Fault::Offline);
+    let store = rig.store(1);
+    put(&store, "k", b"x").await;
+    calm().await;
+    rig.twins[0].mend(Fault::Offline);
+    let head = heads(&rig.twins[2], "k").await[0];
+    assert!(rig.twins[2].damage_row(&register("k"), head.born, head.order));
+    rig.twins[1].wipe();
+    rig.twins[1].fail(Fault::Joining);
+    rig.twins[3].fail(Fault::Offline);
+    assert!(sound(&store).await.is_empty());
+}
+
 /// Fails if bad shards are forgotten over the drive that is away: all rows agree when it is back.
 #[tokio::test(start_paused = true)]
 async fn what_a_scrub_could_not_repair_the_next_recount_does() {
