@@ -78,26 +78,31 @@ async fn let_vote(formed: &Formed, ledger: &Ledger, store: &Store) {
     }
 }
 
-/// A drive's seat in the store's words, and the index under which it must have been rebuilt.
+/// A drive's seat in the store's words, and the index under which it must have been rebuilt. `None` until it is
+/// admitted: what recounts found under the index before, they found before it lost something.
 pub(crate) fn store_seat(formed: &Formed, drive: &LocalDrive, ledger: &Ledger) -> Option<Seat> {
     let identity = drive.identity();
     let (set, place) = seat_among(&formed.sets, &identity)?;
-    Some(Seat {
+    let view = ledger.view();
+    let kept = view
+        .seats
+        .get(&(identity.pool, identity.set, identity.place));
+    kept.is_some_and(|kept| !kept.votes).then(|| Seat {
         set,
         place,
-        membership: ledger.view().membership(identity.pool, identity.set),
+        membership: view.membership(identity.pool, identity.set),
     })
 }
 
-/// Admits the drives that began to join while the ledger had them vote: what they acknowledged
-/// before counts no more. A rebuild that began before is none.
+/// Admits the drives that began to join while the ledger had them vote, or lost rows while they joined: what they
+/// acknowledged before counts no more. A rebuild that began before is none.
 pub(crate) async fn admit(formed: &Formed, ledger: &Ledger, store: &Store) {
     for drive in joining(formed) {
         let identity = drive.identity();
         let (pool, set) = (identity.pool, identity.set);
         let view = ledger.view();
         let kept = view.seats.get(&(pool, set, identity.place));
-        if !kept.is_some_and(|kept| kept.votes) {
+        if !kept.is_some_and(|kept| kept.votes || drive.has_lost_rows()) {
             continue;
         }
         let seat = seat_of(&identity);
@@ -106,7 +111,10 @@ pub(crate) async fn admit(formed: &Formed, ledger: &Ledger, store: &Store) {
             "a drive lost something: it is rebuilt before it votes"
         );
         match ledger.propose(Command::Admit { seat }).await {
-            Ok(_) => tell_store(formed, ledger, store, (pool, set)).await,
+            Ok(_) => {
+                drive.note_admission();
+                tell_store(formed, ledger, store, (pool, set)).await;
+            }
             Err(error) => {
                 tracing::error!(drive = %identity.drive, %error, "a drive is not admitted again yet");
             }

@@ -58,8 +58,9 @@ impl Environment for Tests {
     }
 }
 
-/// Recounts and scrubs until all is whole: two that repair, and one that finds nothing to do.
-const ROUNDS_MAX: usize = 4;
+/// Recounts and scrubs until all is whole: two that repair, one more if a drive gives rows up meanwhile, and one
+/// that finds nothing to do.
+const ROUNDS_MAX: usize = 5;
 
 /// A server without its doors.
 pub(crate) struct Node {
@@ -357,8 +358,8 @@ impl Node {
         let mut recount = self.store.walk(Depth::Rows, None);
         while recount.step().await {}
         for drive in joining(&self.formed) {
-            let seat = store_seat(&self.formed, &drive, &self.ledger).unwrap();
-            if recount.sound().contains(&seat) {
+            let seat = store_seat(&self.formed, &drive, &self.ledger);
+            if seat.is_some_and(|seat| recount.sound().contains(&seat)) {
                 activate(&self.ledger, &drive).await;
             }
         }

@@ -525,6 +525,8 @@ fn a_damaged_block_of_a_run_is_given_up_and_filled_again() {
             assert_eq!(sequences(&drive, &key(number)).await, [number]);
         }
         assert!((1..600).contains(&lost), "{lost} in one block");
+        assert!(drive.set_standing(Standing::Voting).await.is_err());
+        drive.note_admission();
         drive.set_standing(Standing::Voting).await.unwrap();
     });
     drop(drive);

@@ -21,6 +21,7 @@ pub(super) struct Health {
     read_only: AtomicBool,
     full: AtomicBool,
     standing: AtomicU8,
+    lost_rows: AtomicBool,
     hung: AtomicBool,
     timeouts: AtomicU32,
     timeouts_max: u32,
@@ -36,6 +37,7 @@ impl Health {
             read_only: AtomicBool::new(read_only),
             full: AtomicBool::new(false),
             standing: AtomicU8::new(standing.code()),
+            lost_rows: AtomicBool::new(false),
             hung: AtomicBool::new(false),
             timeouts: AtomicU32::new(0),
             timeouts_max,
@@ -125,6 +127,16 @@ impl Health {
     /// Notes whether answers vote.
     pub(super) fn set_standing(&self, standing: Standing) {
         self.standing.store(standing.code(), Ordering::Relaxed);
+    }
+
+    /// Whether it gave rows up, and no rebuild began since.
+    pub(super) fn has_lost_rows(&self) -> bool {
+        self.lost_rows.load(Ordering::SeqCst)
+    }
+
+    /// Notes whether it did.
+    pub(super) fn set_lost_rows(&self, lost: bool) {
+        self.lost_rows.store(lost, Ordering::SeqCst);
     }
 
     /// Notes that a request was answered.

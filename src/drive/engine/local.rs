@@ -169,6 +169,17 @@ impl LocalDrive {
         self.write(|answer| Job::Standing(standing, answer))
     }
 
+    /// Whether it gave up a damaged part of its index since it was opened or admitted. It takes no vote then: a
+    /// rebuild that is under way may have counted those rows.
+    pub fn has_lost_rows(&self) -> bool {
+        self.shared.health.has_lost_rows()
+    }
+
+    /// Notes that its rebuild begins anew.
+    pub fn note_admission(&self) {
+        self.shared.health.set_lost_rows(false);
+    }
+
     /// Finds out whether the drive takes writes: one batch and its sync. Durable on return is everything
     /// that it was told, too.
     pub fn prove(&self) -> Reply<()> {

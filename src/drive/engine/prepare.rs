@@ -478,6 +478,9 @@ impl Committer {
         if damaged && standing == Standing::Voting {
             return Err(Error::Corrupt("the next start would find the damage again"));
         }
+        if self.shared.health.has_lost_rows() && standing == Standing::Voting {
+            return Err(Error::Corrupt("rows were lost since its rebuild began"));
+        }
         entry::put_standing(&mut self.pending.buffer, standing);
         self.pending.standing = Some(standing);
         Ok(())

@@ -330,12 +330,18 @@ fn salvage_run(keeper: &Keeper, runs: &[Arc<Run>]) -> Result<(), Error> {
         run = run.meta().id.0,
         "a block of the index is damaged: the drive does not vote until it is rebuilt"
     );
-    let (answer, answered) = oneshot::channel();
-    shared.queue.push(Job::Standing(Standing::Joining, answer));
-    let joined = answered.blocking_recv();
-    joined.unwrap_or_else(|_| Err(Error::Offline("the committer stopped".into())))?;
+    let join = || {
+        let (answer, answered) = oneshot::channel();
+        shared.queue.push(Job::Standing(Standing::Joining, answer));
+        let joined = answered.blocking_recv();
+        joined.unwrap_or_else(|_| Err(Error::Offline("the committer stopped".into())))
+    };
+    join()?;
     replace(keeper, std::slice::from_ref(run.meta()), |writer| {
-        salvage(run, below, writer)
+        let written = salvage(run, below, writer)?;
+        // That may have taken as long as a rebuild, which found the rows in the cache.
+        shared.health.set_lost_rows(true);
+        join().map(|()| written)
     })
 }
 

@@ -10,6 +10,7 @@ use upkeep::Follower;
 
 use super::*;
 use crate::config::Endpoint;
+use crate::rebuild::{admit, store_seat};
 use crate::rig::{DRIVES, Node, bucket, content, key};
 
 /// A server whose drives go and come.
@@ -126,6 +127,19 @@ impl Scene {
     fn ledger_seat(&self, place: u8) -> ledger::Seat {
         self.node.ledger.view().seats[&(0, 0, place)].clone()
     }
+}
+
+/// Fails if what a recount found before the loss gives the vote back, where no admission came through.
+#[test]
+fn a_drive_that_lost_something_has_no_seat_to_vote_in_before_it_is_admitted() {
+    block_on(async {
+        let scene = Scene::filled().await;
+        let (node, drive) = (&scene.node, scene.seat(1).local().unwrap());
+        drive.set_standing(Standing::Joining).await.unwrap();
+        assert_eq!(store_seat(&node.formed, &drive, &node.ledger), None);
+        admit(&node.formed, &node.ledger, &node.store).await;
+        assert!(store_seat(&node.formed, &drive, &node.ledger).is_some());
+    });
 }
 
 /// Fails if a drive that comes back is not taken back, or not told to be behind.
