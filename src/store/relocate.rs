@@ -115,16 +115,23 @@ impl Store {
         loop {
             let next = union.next().await;
             let ended = next.is_none();
-            if let Some(group) = next.filter(is_alive)
+            if let Some(group) = next
                 && let Some(register) = Register::from_bytes(&group.register)
+                && (is_alive(&group) || register.space() == Space::Uploads)
                 && let Some(crossing) = self.crossing_of(set, &register)
             {
-                if register.space() == Space::Objects {
-                    due.push(crossing);
-                } else if !group.is_gone() {
-                    // What belongs to an upload holds its slot here until the upload ends.
-                    clear.remove(&crossing.location.slot);
-                    self.clear_up(&crossing, Arc::new(register), &group).await;
+                let is_same =
+                    |it: &Crossing| (it.bucket, &it.key) == (crossing.bucket, &crossing.key);
+                match (register.space(), group.is_gone()) {
+                    (Space::Uploads, true) if due.iter().any(is_same) => {}
+                    // The walk is no snapshot: an upload may have become an object, or kept one here, behind it.
+                    (Space::Objects, _) | (Space::Uploads, true) => due.push(crossing),
+                    (_, true) => {}
+                    (_, false) => {
+                        // What belongs to an upload holds its slot here until the upload ends.
+                        clear.remove(&crossing.location.slot);
+                        self.clear_up(&crossing, Arc::new(register), &group).await;
+                    }
                 }
             }
             if due.len() == MOVED_MAX || ended {

@@ -10,12 +10,13 @@ use store::{
     Depth, Error, Expect, Home, ListRequest, ListedVersion, Nobody, Put, Store, Tags,
     UploadsRequest, Versioning, VersionsRequest,
 };
+use tokio::sync::Notify;
 use types::{Kind, VersionId};
 
 use crate::recount::walk;
 use crate::rig::{
     Rig, bucket, calm, content, delete, delete_version, deployment, find, get, grant, heads, key,
-    list_of, names, put, put_of, try_put, version,
+    list_of, names, put, put_of, slot_of, try_put, version,
 };
 use crate::upload_crashes::mortal_set;
 use crate::uploads::{abort, complete, create, part, parts};
@@ -246,6 +247,37 @@ async fn an_upload_keeps_its_key_until_it_ends() {
     let whole = [content(140 << 10, 1), b"end".to_vec()].concat();
     assert!(get(&store, "a").await == Ok(whole));
     assert!(Shore::is_gone(&shore.old, "a").await);
+}
+
+/// Fails if a move ends that saw no object, and a page later no open upload.
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_is_completed_behind_the_mover_is_not_left_there() {
+    let shore = Shore::new();
+    let before = shore.store(1, &[]);
+    let id = create(&before, "a").await.unwrap();
+    let only = part(&before, "a", id, 1, b"bytes").await;
+    let names = (0..1_200).map(|number| format!("b{number}"));
+    for name in names.filter(|name| slot_of(name) != slot_of("a")) {
+        put(&before, &name, b"").await;
+    }
+    calm().await;
+    drop(before);
+    let store = shore.store(2, &all_in(1, Some(0)));
+    let is_under_way = Notify::new();
+    let is_wanted = || {
+        is_under_way.notify_one();
+        true
+    };
+    let client = async {
+        is_under_way.notified().await;
+        complete(&store, "a", id, vec![only]).await.unwrap();
+    };
+    let (moves, ()) = tokio::join!(store.relocate(&is_wanted), client);
+    let has_ended = moves.ended.iter().any(|(slot, _)| *slot == slot_of("a"));
+    assert!(!has_ended || Shore::is_gone(&shore.old, "a").await);
+    relocate(&store, "the rest").await;
+    assert!(Shore::is_gone(&shore.old, "a").await);
+    assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
 }
 
 #[tokio::test(start_paused = true)]
