@@ -105,8 +105,7 @@ impl Union {
 
     /// Whether every drive showed everything so far.
     pub(crate) fn whole(&self) -> bool {
-        let reads = |(_, sight): &(Cursor, Sight)| matches!(sight, Sight::Pages(_));
-        self.cursors.iter().all(reads)
+        self.witnesses().len() == self.cursors.len()
     }
 
     /// The drives that answered throughout so far.

@@ -16,7 +16,7 @@ use types::{Kind, VersionId};
 use crate::recount::walk;
 use crate::rig::{
     Rig, bucket, calm, content, delete, delete_version, deployment, find, get, grant, heads, key,
-    list_of, names, put, put_of, slot_of, try_put, version,
+    list_of, names, put, put_of, register, slot_of, try_put, version,
 };
 use crate::upload_crashes::mortal_set;
 use crate::uploads::{abort, complete, create, part, parts};
@@ -278,6 +278,23 @@ async fn an_upload_that_is_completed_behind_the_mover_is_not_left_there() {
     relocate(&store, "the rest").await;
     assert!(Shore::is_gone(&shore.old, "a").await);
     assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
+}
+
+/// Fails if a drive that sees again behind its damage is taken to have shown all.
+#[tokio::test(start_paused = true)]
+async fn no_move_ends_by_a_walk_in_which_a_drive_was_blind() {
+    let shore = Shore::new();
+    let before = shore.store(1, &[]);
+    for name in ["a", "b"] {
+        put(&before, name, b"bytes").await;
+    }
+    calm().await;
+    let twin = &shore.old.twins[0];
+    let head = heads(twin, "a").await[0];
+    assert!(twin.damage_row(&register("a"), head.born, head.order));
+    let store = shore.store(2, &all_in(1, Some(0)));
+    assert!(store.relocate(&|| true).await.ended.is_empty());
+    relocate(&store, "healed").await;
 }
 
 #[tokio::test(start_paused = true)]
