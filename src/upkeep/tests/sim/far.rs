@@ -19,6 +19,7 @@ use types::{DataId, DriveId, Head, Order};
 
 use crate::mutants::{self, Mutant};
 use crate::net::{Lost, Net, Process, Sending, Traffic};
+use crate::world::Plan;
 
 /// How long a drive may take to answer.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -103,6 +104,7 @@ pub(crate) struct Far {
     bay: Arc<Bay>,
     known: Arc<Mutex<Known>>,
     settling: Arc<Mutex<Vec<Settles>>>,
+    page_rows: usize,
     mutant: Option<Mutant>,
 }
 
@@ -114,7 +116,7 @@ struct Addressee {
 }
 
 impl Far {
-    pub(crate) fn new(net: &Arc<Net>, me: Process, bay: &Arc<Bay>, mutant: Option<Mutant>) -> Self {
+    pub(crate) fn new(net: &Arc<Net>, me: Process, bay: &Arc<Bay>, plan: &Plan) -> Self {
         let known = Known {
             identity: bay.twin().identity(),
             status: Status::Offline("its node was not heard yet".into()),
@@ -127,7 +129,8 @@ impl Far {
             bay: Arc::clone(bay),
             known: Arc::new(Mutex::new(known)),
             settling: Arc::default(),
-            mutant,
+            page_rows: plan.page_rows,
+            mutant: plan.mutant,
         };
         far.look();
         far
@@ -338,7 +341,8 @@ impl Drive for Far {
         })
     }
 
-    fn scan(&self, scan: Scan) -> Reply<ScanPage> {
+    fn scan(&self, mut scan: Scan) -> Reply<ScanPage> {
+        scan.rows_max = scan.rows_max.min(self.page_rows);
         self.ask(true, move |twin| twin.scan(scan))
     }
 

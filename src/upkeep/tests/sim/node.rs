@@ -132,7 +132,7 @@ impl Node {
 
 fn fars(world: &World, me: Process, bays: &[Arc<Bay>]) -> Vec<Far> {
     bays.iter()
-        .map(|bay| Far::new(&world.net, me, bay, world.plan.mutant))
+        .map(|bay| Far::new(&world.net, me, bay, &world.plan))
         .collect()
 }
 

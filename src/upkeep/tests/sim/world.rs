@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) versioning: Versioning,
     /// Whether objects are encrypted.
     pub(crate) sealed: bool,
+    /// After so many rows drives end a page, whatever they were asked for: few keys show what happens between pages.
+    pub(crate) page_rows: usize,
     /// Whether buckets are made and deleted.
     pub(crate) buckets: bool,
     /// How often nodes hear who lives.
@@ -99,6 +101,11 @@ impl Plan {
             },
             // One in four, and not by chance: the seeds that are noted for mutants keep their worlds.
             sealed: matches!(seed % 8, 0 | 7),
+            page_rows: if matches!(seed % 8, 5 | 6) {
+                1
+            } else {
+                usize::MAX
+            },
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
