@@ -1,8 +1,10 @@
 //! Taking away what is left of the parts of an upload that is over.
+//!
+//! A sweep goes by one fence. Under a later one, a mover may have put the same parts there again, for an object.
 
 use std::sync::Arc;
 
-use drive::{Discard, Register, RowsRequest, Scan, Want};
+use drive::{Discard, Fence, Register, RowsRequest, Scan, Want};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use types::{DataId, Order, Slot};
@@ -49,9 +51,10 @@ pub(crate) async fn sweep(set: Arc<ErasureSet>, at: UploadSpot, _pass: Pass, lis
 
 async fn try_sweep(set: &Arc<ErasureSet>, at: &UploadSpot, listed: Listed) -> Result<(), Error> {
     let slot = at.upload.slot;
+    let fence = set.holder.lease(slot)?.fence;
     let listed = match listed {
         Listed::These(files) => files,
-        Listed::Ask => listed_by(set, &at.object.register, slot).await?,
+        Listed::Ask => listed_by(set, &at.object.register, fence).await?,
     };
     let scan = Scan {
         start: at.parts(),
@@ -68,12 +71,12 @@ async fn try_sweep(set: &Arc<ErasureSet>, at: &UploadSpot, listed: Listed) -> Re
     }
     let swept = stream::iter(registers).map(|register| {
         let listed = Arc::clone(&listed);
-        async move { sweep_part(set, &register, slot, &listed).await }
+        async move { sweep_part(set, &register, fence, &listed).await }
     });
     let mut swept = swept.buffer_unordered(SWEPT_AT_ONCE);
     let mut whole = true;
     while let Some(one) = swept.next().await {
-        whole &= one?.whole;
+        whole &= one.whole;
     }
     if !whole {
         // The object has gaps where its parts had.
@@ -90,8 +93,9 @@ pub(crate) async fn sweep_stray(
 ) -> Result<bool, Error> {
     let object = register.object_of_upload().ok_or(Error::Damaged)?;
     let object = Arc::new(object);
-    let listed = listed_by(set, &object, slot).await?;
-    let swept = sweep_part(set, register, slot, &listed).await?;
+    let fence = set.holder.lease(slot)?.fence;
+    let listed = listed_by(set, &object, fence).await?;
+    let swept = sweep_part(set, register, fence, &listed).await;
     if !swept.whole && !listed.is_empty() {
         set.hints.note(&object, slot, Depth::Rows);
     }
@@ -103,14 +107,14 @@ pub(crate) async fn sweep_stray(
 async fn listed_by(
     set: &Arc<ErasureSet>,
     object: &Arc<Register>,
-    slot: Slot,
+    fence: Fence,
 ) -> Result<Arc<[DataId]>, Error> {
     let mut files = Vec::new();
-    for rows in raise_all(set, object, slot).await? {
+    for rows in raise_all(set, object, fence).await {
         let rows = rows.ok_or(Error::Unavailable("not all drives answer"))?;
         // A damaged row could list any of them. A recount looks at heads alone, and would not see it.
         if rows.iter().any(|answer| answer.row.is_none()) {
-            set.hints.note(object, slot, Depth::Rows);
+            set.hints.note(object, fence.slot, Depth::Rows);
             return Err(Error::Damaged);
         }
         let listed = rows.iter().filter_map(|answer| answer.row.as_ref());
@@ -121,36 +125,31 @@ async fn listed_by(
     Ok(files.into())
 }
 
-/// The rows of a register on each drive, raised to the fence of the lease; `None` for drives that
+/// The rows of a register on each drive, raised to a fence; `None` for drives that
 /// do not answer.
 async fn raise_all(
     set: &Arc<ErasureSet>,
     register: &Arc<Register>,
-    slot: Slot,
-) -> Result<Vec<Option<drive::Rows>>, Error> {
-    let fence = set.holder.lease(slot)?.fence;
+    fence: Fence,
+) -> Vec<Option<drive::Rows>> {
     let request = RowsRequest {
         raise: Some(fence),
-        slot,
+        slot: fence.slot,
         register: Arc::clone(register),
         want: Want::All,
     };
     let answers = set.drives.iter().map(|drive| drive.rows(request.clone()));
-    Ok(join_all(answers)
-        .await
-        .into_iter()
-        .map(Result::ok)
-        .collect())
+    let answers = join_all(answers).await;
+    answers.into_iter().map(Result::ok).collect()
 }
 
 async fn sweep_part(
     set: &Arc<ErasureSet>,
     register: &Arc<Register>,
-    slot: Slot,
+    fence: Fence,
     listed: &Arc<[DataId]>,
-) -> Result<Swept, Error> {
-    let fence = set.holder.lease(slot)?.fence;
-    let rows = raise_all(set, register, slot).await?;
+) -> Swept {
+    let rows = raise_all(set, register, fence).await;
     let has = |rows: &Option<drive::Rows>| rows.as_ref().is_some_and(|rows| !rows.is_empty());
     let whole = rows.iter().all(has);
     let discard = |(drive, rows): (&Arc<dyn drive::Drive>, Option<drive::Rows>)| {
@@ -176,8 +175,8 @@ async fn sweep_part(
         }
     };
     let done = join_all(set.drives.iter().zip(rows).map(discard)).await;
-    Ok(Swept {
+    Swept {
         gone: done.into_iter().all(|done| done),
         whole,
-    })
+    }
 }
