@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::Row;
+use drive::{Row, Space};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::{Places, Shard};
@@ -12,11 +12,11 @@ use seal::Envelope;
 use types::{Head, Kind, Order, Placed, VersionId};
 
 use crate::commit::Parcel;
-use crate::decide::{Decided, decide};
+use crate::decide::{Decided, Voices, decide};
 use crate::error::Error;
 use crate::get::{missing, want_of};
 use crate::inline::Whose;
-use crate::place::Spot;
+use crate::place::{Spot, UploadSpot};
 use crate::properties::Properties;
 use crate::reshape::{is_due, reshaped};
 use crate::rewrite::write_again;
@@ -58,6 +58,11 @@ impl ErasureSet {
         amendment: &Amendment,
     ) -> Result<VersionId, Error> {
         let pass = self.holder.enter(&spot.register).await?;
+        if spot.register.space() == Space::Uploads {
+            // A completion that was cut off has the old envelope: it shows now, when objects are still to be seen to, or never.
+            let at = UploadSpot::of(self.deployment, &spot.register).ok_or(Error::Damaged)?;
+            self.standing_with(&at, &pass, Voices::All).await?;
+        }
         let want = want_of(version);
         let Decided {
             lease,

@@ -220,7 +220,7 @@ impl ErasureSet {
     }
 
     /// The same, with what these voices say of the object if its completion was begun.
-    async fn standing_with(
+    pub(crate) async fn standing_with(
         self: &Arc<Self>,
         at: &UploadSpot,
         pass: &Pass,

@@ -3,11 +3,14 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use drive::Fault;
 use seal::{Binder, DataKey, Envelope, Kind, OuterKey, Run, Salt};
-use store::{Body, Error, Properties, Put, Store, Versioning};
-use types::{Head, VersionId};
+use store::{Body, Error, NewUpload, Properties, Put, Store, Versioning};
+use types::{Head, StorageClass, VersionId};
 
-use crate::rig::{Rig, bucket, deployment, key, put_of};
+use crate::rig::{Rig, bucket, calm, deployment, key, names, put_of};
+use crate::upload_crashes::mortal;
+use crate::uploads::{complete, now, part};
 
 const ROOT: [u8; 32] = [1; 32];
 const LEN: usize = 100;
@@ -82,6 +85,37 @@ async fn a_rewrap_leaves_an_object_alone_that_was_replaced_meanwhile() {
         store.find(bucket(), &key, None).await.err(),
         Some(Error::Damaged)
     );
+}
+
+/// Fails if the upload is taken for done while a drive that is not heard may have it as an object, with the old envelope.
+#[tokio::test(start_paused = true)]
+async fn a_rewrap_of_an_upload_brings_its_cut_off_completion_to_light() {
+    let (rig, key) = (Rig::new(2, 2), key("k"));
+    let (old, new) = (envelope(1, 1), envelope(1, 2));
+    let store = rig.store(1);
+    let upload = NewUpload {
+        properties: Properties {
+            envelope: Some(old.to_bytes()),
+            ..Properties::default()
+        },
+        class: StorageClass::Standard,
+        now: now(),
+    };
+    let id = store.create_upload(bucket(), &key, &upload).await.unwrap();
+    let only = part(&store, "k", id, 1, b"bytes").await;
+    calm().await;
+    // Four drives take the upload's mark, and the first one the object.
+    let (dying, _) = mortal(&rig, 2, 5, &[]);
+    assert!(complete(&dying, "k", id, vec![only]).await.is_err());
+    let store = rig.store(3);
+    rig.twins[0].fail(Fault::Offline);
+    let unsure = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    assert!(matches!(unsure, Err(Error::Unavailable(_))), "{unsure:?}");
+    rig.twins[0].mend(Fault::Offline);
+    let done = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    done.unwrap();
+    rig.twins[0].fail(Fault::Offline);
+    assert_eq!(names(&store).await, ["k"]);
 }
 
 #[tokio::test]
