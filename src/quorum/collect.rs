@@ -18,8 +18,9 @@ pub struct Discardable {
 }
 
 /// Rule 8. `ballot` holds answers to [`Want::All`], raised to the epoch `now` of the holder's
-/// lease. The rows to discard on every drive, in one entry each: all of the tombstone's version,
-/// and void rows, which nothing but its birth may keep from coming back. `None`: not yet.
+/// lease. The rows to discard on every drive, in one entry each: the tombstone, and void rows, which
+/// nothing but its birth may keep from coming back. `None`: not yet. Older rows of its version go
+/// first: on a drive that misses the collection, a later version voids the tombstone, and not them.
 pub fn may_collect(
     ballot: &Ballot,
     tombstone: &Decided,
@@ -30,14 +31,11 @@ pub fn may_collect(
     if !tombstone.is_tombstone() || !later {
         return None;
     }
-    let newest = |place: usize| {
-        let rows = ballot
-            .rows_of(place)
-            .iter()
-            .filter(|row| row.head.version == head.version);
-        rows.map(|row| &row.head).max_by_key(|row| row.order)
+    let is_alone = |place: usize| {
+        let heads = ballot.rows_of(place).iter().map(|row| &row.head);
+        heads.filter(|row| row.version == head.version).eq([head])
     };
-    let on_all = (0..ballot.drives()).all(|place| newest(place) == Some(head));
+    let on_all = (0..ballot.drives()).all(is_alone);
     if ballot.voters().len() < ballot.drives() || !on_all {
         return None;
     }
@@ -114,13 +112,13 @@ mod tests {
     fn a_tombstone_is_collected_in_a_later_epoch_from_all_drives() {
         let object = null(1, 2).at(1);
         let gone = deleted(object, 2);
-        let rows = [settled(gone), fresh(object)];
-        let ballot = votes(&[Some(&rows), Some(&rows[..1]), Some(&rows)]);
+        let rows = [settled(gone)];
+        let ballot = votes(&[Some(&rows), Some(&rows), Some(&rows)]);
         let history = decide(&ballot);
         let tombstone = history.versions[0];
         assert_eq!(
             may_collect(&ballot, &tombstone, later()),
-            Some(vec![(at(1), at(1)), (at(1), at(2))])
+            Some(vec![(at(1), at(2))])
         );
         assert_eq!(
             may_collect(&ballot, &tombstone, gone.order.epoch),
@@ -148,6 +146,12 @@ mod tests {
             may_collect(&behind, &tombstone, later()),
             None,
             "one drive lacks it"
+        );
+        behind.voted(2, vec![settled(gone), settled(object)]);
+        assert_eq!(
+            may_collect(&behind, &tombstone, later()),
+            None,
+            "one drive has what it took away"
         );
         let mut ahead = ballot.clone();
         ahead.voted(2, vec![fresh(null(1, 2).at(3)), settled(gone)]);

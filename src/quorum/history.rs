@@ -106,7 +106,10 @@ pub(crate) fn weigh(rows: &[Seen]) -> Vec<Standing> {
         }
     }
     for (row, standing) in rows.iter().zip(&mut standings) {
-        if *standing == Standing::Open && decided.iter().any(|other| exclude(other, &row.head)) {
+        // What was committed before a row was ordered, its holder saw, unless it was collected: then this is a leftover.
+        let is_later = |other: &Head| other.born > row.head.born || other.order > row.head.order;
+        let voids = |other: &&Head| is_later(other) && exclude(other, &row.head);
+        if *standing == Standing::Open && decided.iter().any(voids) {
             *standing = Standing::Void;
         }
     }
@@ -187,7 +190,7 @@ pub(crate) fn candidates(rows: &[Seen], standings: &[Standing]) -> Vec<Candidate
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, changed, null, versioned};
+    use crate::testing::{at, changed, deleted, null, versioned};
 
     fn seen(head: Head) -> Seen {
         Seen {
@@ -238,6 +241,13 @@ mod tests {
         assert_eq!(weigh(&rows)[0], Standing::Void);
         let follows = [seen(versioned(1, 2).after(7, 5)), settled(older)];
         assert_eq!(weigh(&follows)[0], Standing::Open);
+    }
+
+    #[test]
+    fn what_is_left_of_a_collected_tombstone_voids_no_later_version() {
+        let left = settled(deleted(versioned(1, 2).after(5, 1), 6));
+        let later = seen(versioned(1, 2).after(9, 1));
+        assert_eq!(weigh(&[later, left])[0], Standing::Open);
     }
 
     #[test]

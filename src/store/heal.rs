@@ -438,7 +438,7 @@ impl Patient<'_> {
                 let done = self.discard_on(lease.fence, &all, &gone.concat()).await == all.len();
                 let count = if done { gone.len() } else { 0 };
                 healed.collected += u64::try_from(count).unwrap_or(0);
-                // What a drive keeps of them is found void by the next look.
+                // What a drive keeps of them the next look finds void, or spreads and collects again.
                 healed.clean &= done;
                 return done;
             }

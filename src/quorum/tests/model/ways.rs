@@ -104,6 +104,7 @@ fn way_08_a_tombstone_collected_in_its_own_epoch() {
         Mutant::CollectInOwnEpoch,
         Config {
             heal: true,
+            settle: true,
             epochs: 1,
             programs: &[&[Put, Delete, Get]],
             ..THREE

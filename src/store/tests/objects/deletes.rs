@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use drive::{Discard, Drive, Fault, Fence, Twin};
-use store::{Depth, Error, Put, Versioning};
+use store::{Depth, Error, Put, Store, Versioning};
 use types::{Head, VersionId};
 
 use crate::recount::walk;
@@ -151,4 +151,51 @@ async fn what_was_collected_but_for_a_damaged_tombstone_stays_deleted() {
     walk(&store, Depth::Rows).await;
     assert!(walk(&store, Depth::Rows).await.is_healed());
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
+}
+
+/// Fails if the tombstone that one drive keeps voids the next version, which does not name it; or is voided by that, and
+/// leaves what it took away.
+#[tokio::test(start_paused = true)]
+async fn a_collection_that_misses_a_drive_loses_nothing_and_brings_nothing_back() {
+    let write = async |store: &Store, bytes: &[u8]| {
+        let put = Put {
+            versioning: Versioning::Enabled,
+            ..put_of(bytes.len())
+        };
+        try_put(store, "k", &put, bytes).await.unwrap().version
+    };
+    for is_settled in [true, false] {
+        let rig = Rig::new(2, 2);
+        let store = rig.store(1);
+        write(&store, b"first").await;
+        let gone = Some(write(&store, b"second").await);
+        calm().await;
+        let deleted = delete_version(&store, "k", Versioning::Enabled, gone).await;
+        deleted.unwrap();
+        if is_settled {
+            calm().await;
+        }
+        drop(store);
+        let store = rig.store(2);
+        rig.twins[0].fail(Fault::DiscardError);
+        walk(&store, Depth::Rows).await;
+        rig.twins[0].mend(Fault::DiscardError);
+        rig.twins[0].fail(Fault::Offline);
+        write(&store, b"third").await;
+        if !is_settled {
+            calm().await;
+        }
+        drop(store);
+        rig.twins[0].mend(Fault::Offline);
+        rig.twins[3].fail(Fault::Offline);
+        let store = rig.store(3);
+        walk(&store, Depth::Rows).await;
+        assert_eq!(
+            get(&store, "k").await,
+            Ok(b"third".to_vec()),
+            "{is_settled}"
+        );
+        let back = version(&store, "k", gone).await;
+        assert_eq!(back, Err(Error::NoSuchVersion), "{is_settled}");
+    }
 }
