@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use quorum::Listing;
 use types::{BucketId, Etag, Head, ObjectKey, Order, StorageClass, Timestamp};
 
-use crate::decide::decide;
+use crate::decide::{Voices, decide};
 use crate::errand::{Draft, Work};
 use crate::error::{Error, WriteError};
 use crate::expect::Expect;
@@ -143,7 +143,8 @@ impl ErasureSet {
         content: &Content,
     ) -> Result<Written, Error> {
         let pass = self.holder.enter(&at.upload.register).await?;
-        let Standing::Open(touched) = self.standing(at, &pass).await? else {
+        // A completion that was cut off may list the files that this part replaces: it is finished now, or never.
+        let Standing::Open(touched) = self.standing_with(at, &pass, Voices::All).await? else {
             return Err(Error::NoSuchUpload);
         };
         self.order_by(&at.part(number), pass, touched.lease, change, content)

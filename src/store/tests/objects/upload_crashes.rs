@@ -12,7 +12,7 @@ use store::{Depth, Error, Nobody, Part, SetConfig, Store};
 use types::{DataId, Order};
 
 use crate::recount::walk;
-use crate::rig::{Rig, bucket, calm, content, delete, deployment, get, grant, key, put};
+use crate::rig::{Rig, bucket, calm, content, delete, deployment, get, grant, heads, key, put};
 use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
 
 /// A drive that answers until so many writes were made on all drives together.
@@ -282,10 +282,18 @@ async fn a_completion_that_was_cut_off_shows_no_part_that_was_written_anew() {
         case.rig.crash();
         let (store, unheard) = (case.rig.store(3), &case.rig.twins[3]);
         unheard.fail(Fault::Offline);
-        let again = try_part(&store, "k", case.id, 1, b"anew").await;
+        let mut again = try_part(&store, "k", case.id, 1, b"anew").await;
+        unheard.mend(Fault::Offline);
+        let is_begun = heads(unheard, "k").await.len() > 1;
+        assert!(
+            again.is_err() || !is_begun,
+            "{writes}: a drive is not heard"
+        );
+        if matches!(again, Err(Error::Unavailable(_))) {
+            again = try_part(&store, "k", case.id, 1, b"anew").await;
+        }
         calm().await;
         put(&store, "another", b"batch").await;
-        unheard.mend(Fault::Offline);
         let shown: &[u8] = if again.is_ok() { b"old" } else { &case.whole };
         let what = format!("after {writes} writes");
         case.check(&store, &[shown], &what).await;
