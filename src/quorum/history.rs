@@ -143,8 +143,6 @@ pub(crate) struct Candidate {
     /// The newest row that is not void; what the version is, if that row is decided.
     pub(crate) newest: usize,
     pub(crate) standing: Standing,
-    /// Whether some row of the version is decided, so that its birth is.
-    pub(crate) committed: bool,
     /// The latest birth that the version may turn out to have.
     pub(crate) born: Order,
 }
@@ -170,13 +168,11 @@ pub(crate) fn candidates(rows: &[Seen], standings: &[Standing]) -> Vec<Candidate
             let candidate = Candidate {
                 newest: at,
                 standing,
-                committed: false,
                 born,
             };
             let candidate = found.get_or_insert(candidate);
             candidate.born = candidate.born.max(born);
             if standing == Standing::Decided {
-                candidate.committed = true;
                 break;
             }
         }
@@ -282,7 +278,6 @@ mod tests {
             (2, at(8)),
             "it may still be the one of 8"
         );
-        assert!(found[0].committed);
         let found = candidates(
             &rows,
             &[Standing::Void, Standing::Decided, Standing::Decided],

@@ -131,8 +131,8 @@ fn rival<'a>(rows: &'a [Seen], standings: &[Standing], row: &'a Seen) -> &'a See
 fn open(ballot: &Ballot, want: Want, row: &Seen, candidate: &Candidate, can_finish: bool) -> Touch {
     let covering = ballot.covering(want, row.head.born.min(candidate.born));
     let silent = ballot.voters().without(covering).without(row.on);
-    // Alone, a version cannot show what excludes it.
-    let narrow = matches!(want, Want::Born(_) | Want::Null) && !candidate.committed;
+    // Alone, a version cannot show what excludes it. An older row of it proves nothing: it may be of another birth, or collected.
+    let narrow = matches!(want, Want::Born(_) | Want::Null);
     if narrow {
         Touch::Widen
     } else if can_finish {
@@ -417,10 +417,14 @@ mod tests {
             settled(versioned(1, 2).at(5)),
         ];
         let ballot = votes(&[Some(&change), Some(&change[1..]), None]);
+        assert_eq!(first_touch(&ballot, Want::Born(at(5))), Touch::Widen);
         assert_eq!(
-            first_touch(&ballot, Want::Born(at(5))),
+            first_touch(&ballot, Want::All),
             finish(change[0].head, &[0])
         );
+        let nulls = [fresh(null(1, 2).after(7, 1)), settled(null(1, 2).at(1))];
+        let ballot = votes(&[Some(&nulls), Some(&nulls[1..]), None]);
+        assert_eq!(first_touch(&ballot, Want::Null), Touch::Widen);
     }
 
     #[test]
