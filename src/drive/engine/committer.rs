@@ -45,6 +45,10 @@ const SMALL_BATCH: usize = 256 << 10;
 const BUFFER_KEPT: usize = 1 << 20;
 /// Kept free in a batch for what is dropped along with what was asked for.
 pub(super) const SLACK: usize = 256 << 10;
+/// Of that, for rows that newer ones replace.
+pub(super) const DROPS_MAX: usize = SLACK / 2;
+/// The rest is for so many notes of their files.
+pub(super) const NOTES_MAX: usize = (SLACK - DROPS_MAX) / 32;
 /// Rows that wait to be settled, of which something older may then go. What does not fit is
 /// found again when runs are merged.
 const CROWD_MAX: usize = 1 << 16;
@@ -101,6 +105,12 @@ pub(super) struct Pending {
     pub(super) published: Vec<Published>,
     pub(super) doomed: Vec<(DataId, u32)>,
     pub(super) standing: Option<Standing>,
+    /// Bytes of the drops that nobody asked for.
+    pub(super) dropped: usize,
+    /// Notes that a file of a later generation is gone.
+    pub(super) notes: usize,
+    /// Registers whose drops do not fit, and are left to the next batch.
+    pub(super) deferred: Vec<Register>,
     waiters: Vec<(Waiter, Result<(), Error>)>,
     freezes: Vec<Answer<()>>,
 }
@@ -117,7 +127,7 @@ impl Pending {
         self.effects.clear();
         self.raised.clear();
         self.freed.clear();
-        (self.added, self.commits) = (0, 0);
+        (self.added, self.commits, self.dropped, self.notes) = (0, 0, 0, 0);
         self.crowded.clear();
         self.published.clear();
         self.doomed.clear();
@@ -292,6 +302,11 @@ impl Committer {
             self.apply();
         }
         drop(batch);
+        // Without room they wait for a batch that has some.
+        if room >= Room::Scarce && !self.pending.deferred.is_empty() {
+            let deferred = std::mem::take(&mut self.pending.deferred);
+            self.shared.queue.push(Job::Revisit(deferred));
+        }
         self.answer();
         self.freeze_if_due(room);
         Ok(())
@@ -364,13 +379,10 @@ impl Committer {
                 let result = self.prepare_standing(standing, room);
                 self.wait(answer, result);
             }
-            Job::Revisit(registers) => {
-                if room >= Room::Scarce {
-                    registers
-                        .iter()
-                        .for_each(|register| self.supersede(register));
-                }
+            Job::Revisit(registers) if room < Room::Scarce => {
+                self.pending.deferred.extend(registers);
             }
+            Job::Revisit(registers) => registers.iter().for_each(|it| self.supersede(it)),
             Job::Sync(_, answer) => self.wait(answer, Ok(())),
             Job::Freeze(answer) => self.pending.freezes.push(answer),
         }

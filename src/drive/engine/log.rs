@@ -101,6 +101,10 @@ impl Log {
             self.at.chain,
             peers,
         );
+        // A start takes a segment that has grown for a damaged one.
+        if u64::from(self.at.offset) + buffer.len() as u64 > self.active.len {
+            return Err(io::Error::other("a batch is longer than its room"));
+        }
         self.failpoints.hit("commit.before-write");
         self.active
             .file

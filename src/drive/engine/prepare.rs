@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::{DataId, Kind, Placed};
 
-use super::committer::{Change, Committer, Room};
+use super::committer::{Change, Committer, DROPS_MAX, NOTES_MAX, Room};
 use super::entry::{self, Standing};
 use super::head::{self, HEAD_LEN, Location, Value};
 use super::keys;
@@ -14,6 +14,9 @@ use super::shared::Part;
 use crate::contract::{Commit, Discard, Error, Fence, MetaWrite, Row, Settles};
 use crate::index::Access;
 use crate::register::{Register, Space};
+
+/// What a drop takes in a batch beside its register, from above.
+const DROP_LEN: usize = 128;
 
 /// A row of a register as of the batch in the making.
 pub(super) struct Held {
@@ -322,8 +325,13 @@ impl Committer {
         Ok(())
     }
 
-    /// Drops the rows of a register that a settled one of the same version replaces.
+    /// Drops the rows of a register that a settled one of the same version replaces, as far as the batch has room.
     pub(super) fn supersede(&mut self, register: &Register) {
+        let room = DROPS_MAX.saturating_sub(self.pending.dropped);
+        let fit = room / (register.as_bytes().len() + DROP_LEN);
+        if fit == 0 {
+            return self.pending.deferred.push(register.clone());
+        }
         // Unreadable for now: found again when its runs are merged.
         let Ok(rows) = self.rows_of(register) else {
             return;
@@ -341,8 +349,14 @@ impl Committer {
                 .any(|newer| newer.version == head.version && newer.order > head.order)
         };
         if rows.iter().any(replaced) {
-            let (gone, rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(replaced);
+            let (mut gone, mut rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(replaced);
+            if gone.len() > fit {
+                rest.extend(gone.drain(fit..));
+                self.pending.deferred.push(register.clone());
+            }
+            let before = self.pending.buffer.len();
             self.take_away(register, &gone, &rest, &[]);
+            self.pending.dropped += self.pending.buffer.len() - before;
         }
     }
 
@@ -416,7 +430,9 @@ impl Committer {
         let Ok(generation) = self.generation(data) else {
             return;
         };
-        if generation.is_some() {
+        // Without its note a few bytes stay in the index, of a file that nothing lists.
+        if generation.is_some() && self.pending.notes < NOTES_MAX {
+            self.pending.notes += 1;
             entry::put_file(&mut self.pending.buffer, data, None);
             self.pending
                 .effect(&[&keys::file_key(data)], Change::Remove);

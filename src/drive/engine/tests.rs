@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use types::{
@@ -145,6 +146,35 @@ pub(super) fn settle(drive: &LocalDrive, settled: u64) {
         marks,
         ..Settles::default()
     });
+}
+
+/// Fails if a settle drops more in one batch than that has room for: here more than a whole segment holds.
+#[test]
+fn what_one_settle_replaces_goes_in_as_many_batches_as_it_takes() {
+    let scratch = formatted();
+    let mut options = Options::new(secret());
+    options.limits.segment_len_max = 1 << 20;
+    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    // One key with many rows, and many with two.
+    let name = |sequence: u64| format!("{:01000}", sequence.saturating_sub(1_200) / 2);
+    runtime().block_on(async {
+        for sequence in 1..4_000 {
+            // The next segment may not be ready yet.
+            while drive.commit(commit(&name(sequence), sequence, 1)).await == Err(Error::Full) {}
+        }
+        settle(&drive, 4_000);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        for sequence in [1_201, 3_999] {
+            while sequences(&drive, &name(sequence)).await != [sequence] {
+                assert!(Instant::now() < deadline, "{sequence}");
+                drive.prove().await.unwrap();
+            }
+        }
+    });
+    drop(drive);
+    let segments = fs::read_dir(scratch.path().join("index/log")).unwrap();
+    let mut lens = segments.map(|entry| entry.unwrap().metadata().unwrap().len());
+    assert!(lens.all(|len| len <= 1 << 20));
 }
 
 struct Directories(Vec<Scratch>);
