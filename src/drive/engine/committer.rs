@@ -292,6 +292,11 @@ impl Committer {
         } else {
             self.take_in(told);
         }
+        // Last: a moved row cannot be read in its new place before the batch is written.
+        if let Some(at) = jobs.iter().position(|job| matches!(job, Job::Move(..))) {
+            let moves = jobs.remove(at);
+            jobs.push(moves);
+        }
         let shared = Arc::clone(&self.shared);
         let batch = shared.batch.lock();
         for job in jobs.drain(..).filter(Job::is_wanted) {
