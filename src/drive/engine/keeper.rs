@@ -98,13 +98,11 @@ impl Keeper {
         self.checkpoint.lock().current.runs.clone()
     }
 
-    /// Batches before this one are needed by no start.
-    pub(super) fn replayed_from(&self) -> u64 {
+    /// The log before this place is needed by no start.
+    pub(super) fn replayed_from(&self) -> Position {
         let checkpoint = self.checkpoint.lock();
-        checkpoint
-            .previous_replay
-            .next
-            .min(checkpoint.current.replay.next)
+        let (previous, current) = (checkpoint.previous_replay, checkpoint.current.replay);
+        std::cmp::min_by_key(previous, current, |position| position.next)
     }
 
     /// A number and path for a new run.

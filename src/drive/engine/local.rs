@@ -287,7 +287,7 @@ impl LocalDrive {
     /// The first batch that a start would replay.
     #[cfg(test)]
     pub(super) fn replayed_from(&self) -> u64 {
-        self.keeper.replayed_from()
+        self.keeper.replayed_from().next
     }
 
     /// How many segments are prepared.

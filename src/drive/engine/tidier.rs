@@ -178,7 +178,9 @@ impl Tidier {
         let mut segments = shared.segments.all();
         segments.pop();
         segments.retain(|segment| {
-            let old = segment.last.load(Ordering::Relaxed) < replayed_from;
+            // A start opens the segment that it begins in, even at its very end.
+            let old = segment.last.load(Ordering::Relaxed) < replayed_from.next
+                && segment.id < replayed_from.segment;
             old && !self.damaged.contains(&segment.id)
         });
         let candidates: Vec<u64> = if shared.is_short() {
