@@ -132,8 +132,9 @@ fn read(path: &Path) -> io::Result<Option<ClusterSecret>> {
 }
 
 fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    fs::create_dir_all(directory)?;
+    let directory = std::path::absolute(path.parent().unwrap_or(path))?;
+    let made = directory.ancestors().take_while(|it| !it.exists()).count();
+    fs::create_dir_all(&directory)?;
     let new = path.with_extension(format!("{}.new", std::process::id()));
     let mut file = OpenOptions::new()
         .write(true)
@@ -145,5 +146,6 @@ fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
     file.sync_all()?;
     // Whole or not at all, and never in the place of one that another process wrote meanwhile.
     fs::hard_link(&new, path).and(fs::remove_file(&new))?;
-    fs::File::open(directory)?.sync_all()
+    let mut changed = directory.ancestors().take(made + 1);
+    changed.try_for_each(|directory| fs::File::open(directory)?.sync_all())
 }
