@@ -189,6 +189,17 @@ fn is_whole(rows: &Rows) -> bool {
     rows.iter().all(|answer| answer.row.is_some())
 }
 
+/// Whether a null version was replaced by a row of an older birth, and is still there. It may never have been committed, and
+/// comes first in a drive's index: under a floor it would pass for the current one.
+fn is_shadowed(ballot: &Ballot, history: &History) -> bool {
+    let shadows = |row: &Head| {
+        let mut heads = history.versions.iter().map(|version| version.head);
+        heads.any(|head| head.version == row.version && head.born < row.born)
+    };
+    let mut places = ballot.answered().iter();
+    places.any(|place| ballot.rows_of(place).iter().any(|row| shadows(&row.head)))
+}
+
 impl Patient<'_> {
     async fn treat(&self) -> Result<Healed, Error> {
         let mut healed = Healed::unknown(self.set.len());
@@ -415,6 +426,7 @@ impl Patient<'_> {
             .iter()
             .all(|rows| rows.as_ref().is_some_and(is_whole));
         healed.clean = heard && all_read && healed.whole == healed.rows && history.void.is_empty();
+        healed.clean &= !is_shadowed(&asked.ballot, history);
         healed.clean |= left_out(Rule::HealOnlyWhatWasSeen);
         Ok(repaired > 0)
     }

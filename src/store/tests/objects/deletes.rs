@@ -199,3 +199,22 @@ async fn a_collection_that_misses_a_drive_loses_nothing_and_brings_nothing_back(
         assert_eq!(back, Err(Error::NoSuchVersion), "{is_settled}");
     }
 }
+
+/// Fails if a recount calls a key clean, and so settles all that drives have of it, while the put lies before the tombstone.
+#[tokio::test(start_paused = true)]
+async fn a_put_that_a_delete_overtook_is_taken_away_before_a_key_is_clean() {
+    let rig = Rig::new(2, 2);
+    put(&rig.store(1), "k", b"old").await;
+    calm().await;
+    let (dying, _) = mortal(&rig, 2, 1, &[]);
+    assert!(try_put(&dying, "k", &put_of(4), b"late").await.is_err());
+    let (store, twin) = (rig.store(3), &rig.twins[0]);
+    twin.fail(Fault::Offline);
+    delete(&store, "k").await.unwrap();
+    twin.mend(Fault::Offline);
+    twin.fail(Fault::DiscardError);
+    assert_eq!(walk(&store, Depth::Rows).await.unhealed, 1);
+    twin.mend(Fault::DiscardError);
+    assert_eq!(walk(&store, Depth::Rows).await.unhealed, 0);
+    assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
+}
