@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use drive::{Register, Space};
+use drive::{Register, Space, Want};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use quorum::Places;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use types::{ByteRange, Epoch, Etag, Head, Kind, Order, Placed, Slot, VersionId};
 
 use crate::commit::Parcel;
+use crate::decide::decide;
 use crate::error::Error;
 use crate::expect::Expect;
 use crate::gates::Pass;
@@ -120,12 +121,12 @@ impl Store {
                 && (is_alive(&group) || register.space() == Space::Uploads)
                 && let Some(crossing) = self.crossing_of(set, &register)
             {
-                let is_same =
-                    |it: &Crossing| (it.bucket, &it.key) == (crossing.bucket, &crossing.key);
                 match (register.space(), group.is_gone()) {
-                    (Space::Uploads, true) if due.iter().any(is_same) => {}
+                    (Space::Objects, _) => due.push(crossing),
                     // The walk is no snapshot: an upload may have become an object, or kept one here, behind it.
-                    (Space::Objects, _) | (Space::Uploads, true) => due.push(crossing),
+                    (Space::Uploads, true) if self.has_left(&crossing).await != Ok(true) => {
+                        clear.remove(&crossing.location.slot);
+                    }
                     (_, true) => {}
                     (_, false) => {
                         // What belongs to an upload holds its slot here until the upload ends.
@@ -201,6 +202,17 @@ impl Store {
             old.give_up(&at, begun).await.ok()?;
         }
         Some(())
+    }
+
+    /// Whether a key has neither a version nor an open upload in its old home, so that all changes go to the new one. A
+    /// quorum tells: what older holders left on other drives, the walk has seen.
+    async fn has_left(&self, crossing: &Crossing) -> Result<bool, Error> {
+        let _turn = self.enter_crossing(crossing).await?;
+        let (old, spot) = (&crossing.old, crossing.spot());
+        let pass = old.holder.enter(&spot.register).await?;
+        let decided = decide(old, &pass, &spot.register, spot.slot, Want::Latest).await?;
+        Ok(decided.history.current().is_none()
+            && !has_uploads(old, crossing.bucket, &crossing.key, spot.slot).await?)
     }
 
     async fn leave(&self, crossing: &Crossing) -> Leave {
