@@ -237,9 +237,13 @@ fn leaves(set: &ErasureSet, lease: &Lease) -> bool {
     set.leaving.read().contains(lease.fence.slot)
 }
 
-/// Whether some drive has something that is no tombstone.
+/// Whether drives differ, or have a version that no tombstone on all of them takes away.
 fn is_alive(group: &Group) -> bool {
-    !group.agrees() || group.heads().any(|head| head.kind != Kind::Tombstone)
+    let is_gone = |head: &Head| {
+        let mut tombstones = group.heads().filter(|it| it.kind == Kind::Tombstone);
+        tombstones.any(|it| it.version == head.version && it.order >= head.order)
+    };
+    !group.agrees() || !group.heads().all(is_gone)
 }
 
 /// A version whose bytes are in the new home already, and the parts that it is made of.
