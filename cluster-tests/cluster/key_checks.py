@@ -71,18 +71,45 @@ def a_rewrap_fails_while_a_node_has_other_keys(plan):
         odd, node = lab.others(leader_of(lab))[:2]
 
         def rewrap_with(name):
-            lab.spare(odd)
-            odd.stop()
-            odd.variables["SARSEN_KMS_VAULT_KEY_NAME"] = name
-            odd.start()
+            restart_with(lab, odd, name)
             return last_word(node, ask(node, "POST", "admin/v3/kms/rewrap")["id"], REWRAP_SECONDS)
 
-        told = rewrap_with("other")
-        equal((told["complete"], told["failed"]), (False, True), "complete and failed, while a node has another key")
-        error = told["rotation"]["lastError"]
-        named = odd.address in error, *(bool(re.search(rf"vault\S*/{name}\b", error)) for name in ("main", "other"))
-        equal(named, (True, True, True), f"the node and both keys in {error!r}")
+        has_failed_for(odd, rewrap_with("other"))
         equal(rewrap_with("main")["complete"], True, "complete once all have the same")
+
+
+@check
+@needs(3)
+def a_rewrap_fails_if_a_node_had_other_keys_for_a_while(plan):
+    """Neither when it begins nor when it ends would anybody see them."""
+    with plan.lab() as lab, key_server(lab) as bao:
+        bao("POST", "transit/keys/other")
+        lab.start().nodes[0].s3.put_object(Bucket=lab.front.bucket(), Key="k", Body=b"x")
+        odd, node = lab.others(leader_of(lab))[:2]
+        # The walk begins when all have answered, and then stands at its first object.
+        lab.spare(odd)
+        odd.stop()
+        started = ask(node, "POST", "admin/v3/kms/rewrap")["id"]
+        with standing_still(bao):
+            odd.start()
+            soon("the walk stands", lambda: any("a re-wrap waits" in one.log.read_text() for one in lab.nodes), REWRAP_SECONDS)
+            restart_with(lab, odd, "other")
+            restart_with(lab, odd, "main")
+        has_failed_for(odd, last_word(node, started, REWRAP_SECONDS))
+
+
+def restart_with(lab, node, key):
+    lab.spare(node)
+    node.stop()
+    node.variables["SARSEN_KMS_VAULT_KEY_NAME"] = key
+    node.start()
+
+
+def has_failed_for(odd, told):
+    equal((told["complete"], told["failed"]), (False, True), "complete and failed, when a node had another key")
+    error = told["rotation"]["lastError"]
+    named = odd.address in error, *(bool(re.search(rf"vault\S*/{name}\b", error)) for name in ("main", "other"))
+    equal(named, (True, True, True), f"the node and both keys in {error!r}")
 
 
 class Roots:

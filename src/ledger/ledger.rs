@@ -374,6 +374,11 @@ impl Ledger {
         }
     }
 
+    /// What the others call this node. Empty if it is alone.
+    pub fn address(&self) -> &str {
+        self.nodes.get(&self.node).map_or("", |node| &node.address)
+    }
+
     /// The other nodes that have begun and not left, living or not, with their addresses.
     pub fn others(&self) -> Vec<(u64, String)> {
         let nodes = self

@@ -38,7 +38,7 @@ use crate::homes;
 use crate::intent::IntentError;
 use crate::inventory::{self, Inventory};
 use crate::journal::Journal;
-use crate::keyring::{forbid_core_dumps, keep_keys};
+use crate::keyring::{forbid_core_dumps, keep_keys, open_keyring};
 use crate::listen::{BindError, Door, Entrance, bind};
 use crate::metrics::Metrics;
 use crate::opening::Opening;
@@ -138,7 +138,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
     );
     let (tell, told) = watch::channel(false);
     let mut serving = tokio::spawn(door.serve(listeners, told));
-    let mut begun = tokio::select! {
+    let (mut begun, keyring) = tokio::select! {
         begun = begin(&config, gate.as_ref()) => begun?,
         () = stop.next() => return Ok(()),
     };
@@ -146,7 +146,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
     // Old uploads may be younger by what was set.
     let pace = tuned(&config, &begun.ledger.view().settings.now).pace;
     let (set_pace, paces) = watch::channel(pace);
-    let chores = Chores::start(&config, &paces.into(), &metrics, &mut begun);
+    let chores = Chores::start(&config, &paces.into(), &metrics, &mut begun, keyring);
     let (drain, draining) = watch::channel(false);
     let sources = sources(&config, &begun, &listening, journal)?;
     let port = (listening, certificates.clone());
@@ -261,11 +261,13 @@ async fn gate(config: &Config, interfaces: &[IpAddr]) -> Result<Option<Arc<Gate>
     Ok(Some(Gate::new(here)?))
 }
 
-async fn begin(config: &Config, gate: Option<&Arc<Gate>>) -> Result<Begun, Error> {
-    match gate {
-        Some(gate) => Ok(cluster::begin(config, gate).await?),
-        None => alone(config).await,
-    }
+async fn begin(config: &Config, gate: Option<&Arc<Gate>>) -> Result<(Begun, Arc<Keyring>), Error> {
+    let begun = match gate {
+        Some(gate) => cluster::begin(config, gate).await?,
+        None => alone(config).await?,
+    };
+    let keyring = open_keyring(config, &begun).await;
+    Ok((begun, keyring))
 }
 
 type Site = Administration<Front<ThisNode, S3Service>>;
@@ -386,7 +388,13 @@ struct Chores {
 impl Chores {
     /// Begins to heal, to recount and to scrub, lets drives vote that are rebuilt, and takes back those
     /// that were away.
-    fn start(config: &Config, paces: &Paces, metrics: &Metrics, begun: &mut Begun) -> Self {
+    fn start(
+        config: &Config,
+        paces: &Paces,
+        metrics: &Metrics,
+        begun: &mut Begun,
+        keyring: Arc<Keyring>,
+    ) -> Self {
         let follower = begun.follower.take();
         let Begun {
             formed,
@@ -431,7 +439,8 @@ impl Chores {
             ushers.spawn(inventory::hear(Arc::clone(&counts), others, tell.clone()));
         }
         ushers.spawn(inventory::keep(counts, counted, paces.clone(), tell));
-        let keyring = keep_keys(config, (&ledger, &store, colleagues), paces, &mut ushers);
+        let rooms = (&ledger, &store, colleagues);
+        keep_keys((config, &keyring), rooms, paces, &mut ushers);
         let used = keyring.used();
         ushers.spawn(keep_notes(Arc::clone(&formed), Arc::clone(&ledger), used));
         ushers.spawn(upkeep::reopen_buckets(Arc::clone(&ledger)));

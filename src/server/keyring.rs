@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 use upkeep::{Paces, Rewrapper};
 
+use crate::begun::Begun;
 use crate::colleagues::Colleagues;
 use crate::config::Config;
 use crate::key_servers::key_servers;
@@ -22,19 +23,25 @@ use crate::{cluster, tls};
 /// How long a re-wrap waits for a node to say which keys it has.
 const SETUP_WITHIN: Duration = Duration::from_secs(2);
 
-/// The keys of objects, with what watches their source and does their jobs.
+/// The keys of objects. A node must not write under them while a re-wrap takes others for granted, and so ends that first.
+pub(crate) async fn open_keyring(config: &Config, begun: &Begun) -> Arc<Keyring> {
+    let keyring = keyring(config, begun.store.deployment(), &begun.ledger);
+    upkeep::fail_other_rewraps(&begun.ledger, &keyring, cluster::clock_ms).await;
+    Arc::new(keyring)
+}
+
+/// Begins what watches the source of keys and does their jobs.
 pub(crate) fn keep_keys(
-    config: &Config,
+    (config, keyring): (&Config, &Arc<Keyring>),
     (ledger, store, colleagues): (&Arc<Ledger>, &Arc<Store>, Option<Colleagues>),
     paces: &Paces,
     tasks: &mut JoinSet<()>,
-) -> Arc<Keyring> {
-    let keyring = Arc::new(keyring(config, store.deployment(), ledger));
-    tasks.spawn(Arc::clone(&keyring).watch());
+) {
+    tasks.spawn(Arc::clone(keyring).watch());
     let rewrapper = Rewrapper {
         ledger: Arc::clone(ledger),
         store: Arc::clone(store),
-        keyring: Arc::clone(&keyring),
+        keyring: Arc::clone(keyring),
         setup_of: Box::new(move |node| {
             let (colleagues, node) = (colleagues.clone(), NodeId::new(node));
             Box::pin(async move {
@@ -51,7 +58,6 @@ pub(crate) fn keep_keys(
     let authorities = config.webhooks.authorities.clone();
     let tls = move || tls::client_config(&authorities);
     tasks.spawn(admin::tell_of_jobs(Arc::clone(ledger), tls));
-    keyring
 }
 
 /// All sources that are configured open what they made; one of them makes the keys of new objects.

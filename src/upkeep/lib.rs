@@ -29,7 +29,7 @@ pub use homes::{homes_of, relocate};
 pub use lessor::grant_slots;
 pub use pace::{Pace, Paces};
 pub use renewal::renew_leases;
-pub use rewrap::Rewrapper;
+pub use rewrap::{Rewrapper, fail_other_rewraps};
 pub use stats::UpkeepStats;
 pub use surroundings::Surroundings;
 pub use treatment::{Treated, Treatment};

@@ -5,7 +5,8 @@
 //!
 //! No acknowledged write is missed. The walk begins when every node knows of the job, and writers look at the era after their
 //! commit (`s3/sealing`): one that sees the old era has committed before the walk, and one that sees the new era follows by itself.
-//! That takes the same keys on all nodes: each says which it has, before the walk and after it.
+//! That takes the same keys on all nodes: each says which it has, before the walk and after it, and one that starts with others
+//! in between ends the job before it serves.
 
 mod target;
 
@@ -108,6 +109,37 @@ fn odd_one(job: &Job, setups: &[(String, Option<String>)]) -> Option<String> {
     })
 }
 
+/// Done, and failed if there is an error.
+fn ended(mut progress: Progress, error: Option<String>) -> Progress {
+    progress.failed += u64::from(error.is_some());
+    progress.error = error.or(progress.error);
+    progress.state = JobState::Done;
+    progress
+}
+
+/// Fails the running jobs that were begun with other keys than this node's, and waits for the ledger as long as that takes.
+/// For a node that starts, once its view is current: no later job begins without asking it.
+pub async fn fail_other_rewraps(ledger: &Ledger, keyring: &Keyring, clock_ms: fn() -> u64) {
+    let node = Some(ledger.address()).filter(|it| !it.is_empty());
+    let node = node.unwrap_or("this node").to_owned();
+    let here = [(node, Some(keyring.source().setup()))];
+    loop {
+        let state = ledger.view();
+        let mut running = state.keys.jobs.iter().filter(|(_, job)| job.is_running());
+        let odd = running.find_map(|(id, job)| Some((*id, job, odd_one(job, &here)?)));
+        let Some((id, job, why)) = odd else {
+            return;
+        };
+        tracing::warn!(job = id, why, "a re-wrap fails");
+        let mut progress = ended(job.progress.clone(), Some(why));
+        progress.updated_ms = clock_ms();
+        let change = Command::Keys(KeysChange::Advance(id, progress));
+        if ledger.propose(change).await.is_err() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
 impl Rewrapper {
     /// Never returns.
     pub fn run(self) -> BoxFuture<'static, ()> {
@@ -203,21 +235,14 @@ impl Rewrapper {
         Err(lagging)
     }
 
-    async fn end(
-        &self,
-        id: u64,
-        mut progress: Progress,
-        error: Option<String>,
-    ) -> Result<(), Error> {
-        progress.failed += u64::from(error.is_some());
-        progress.error = error.or(progress.error);
+    async fn end(&self, id: u64, progress: Progress, error: Option<String>) -> Result<(), Error> {
+        let progress = ended(progress, error);
         tracing::info!(
             job = id,
             progress.rewrapped,
             progress.failed,
             "a re-wrap is done"
         );
-        progress.state = JobState::Done;
         self.note(id, progress).await
     }
 
