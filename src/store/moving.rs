@@ -74,10 +74,12 @@ impl Store {
         };
         let spot = Spot::new(Register::object(bucket, key), &location, 0);
         let lives = Box::pin(async {
-            Ok::<_, Error>(
-                old.look(&spot, Want::Latest).await?.is_some()
-                    || has_uploads(old, bucket, key, spot.slot).await?,
-            )
+            if old.look(&spot, Want::Latest).await?.is_some() {
+                return Ok::<_, Error>(true);
+            }
+            // As the holder will choose: bytes that are staged in the other set are refused.
+            Ok(is_kept_by_upload(old, new, bucket, key, spot.slot).await?
+                && new.look(&spot, Want::Latest).await?.is_none())
         });
         Ok(if lives.await? { old } else { new })
     }
@@ -175,13 +177,26 @@ impl Store {
     }
 }
 
-/// Whether an upload to the key is open in a set.
-pub(crate) async fn has_uploads(
-    set: &Arc<ErasureSet>,
+/// Whether the newest open upload to a key is in its old home. A begin that was cut off may show at any time, also after
+/// the key went on in the other set: but whatever was begun there since is newer.
+async fn is_kept_by_upload(
+    old: &Arc<ErasureSet>,
+    new: &Arc<ErasureSet>,
     bucket: BucketId,
     key: &ObjectKey,
     slot: Slot,
 ) -> Result<bool, Error> {
+    let in_old = newest_upload(old, bucket, key, slot).await?;
+    Ok(in_old.is_some() && in_old > newest_upload(new, bucket, key, slot).await?)
+}
+
+/// The id of the newest upload to the key that is open in a set.
+pub(crate) async fn newest_upload(
+    set: &Arc<ErasureSet>,
+    bucket: BucketId,
+    key: &ObjectKey,
+    slot: Slot,
+) -> Result<Option<Order>, Error> {
     let mut prefix = Register::prefix(bucket, Space::Uploads, key.as_str());
     prefix.push(0);
     let scan = Scan {
@@ -192,21 +207,20 @@ pub(crate) async fn has_uploads(
         rows_max: 100,
     };
     let mut scan = SetScan::begin(set, scan).await?;
+    let mut newest: Option<Order> = None;
     while let Some(entry) = scan.next::<Current>().await? {
         let open = match entry.listing {
-            Listing::Show(_) => true,
-            Listing::Hide => false,
+            Listing::Show(head) => Some(head),
+            Listing::Hide => None,
             Listing::Ask => {
                 let register = Register::from_bytes(&entry.register).ok_or(Error::Damaged)?;
                 let spot = Spot::bare(Arc::new(register), slot);
-                set.look(&spot, Want::Latest).await?.is_some()
+                set.look(&spot, Want::Latest).await?.map(|(head, _)| head)
             }
         };
-        if open {
-            return Ok(true);
-        }
+        newest = newest.max(open.map(|head| head.born));
     }
-    Ok(false)
+    Ok(newest)
 }
 
 /// One of a key's two sets, and what it says of the key under the fence of its holder.
@@ -263,7 +277,8 @@ impl Crossing {
             // If the old home lacks something it was being emptied.
             (false, _) => in_new.iter().all(has),
             (true, true) => {
-                has_uploads(&self.old, self.bucket, &self.key, self.location.slot).await?
+                let (key, slot) = (&self.key, self.location.slot);
+                is_kept_by_upload(&self.old, &self.new, self.bucket, key, slot).await?
             }
         };
         if stays {

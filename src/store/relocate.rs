@@ -19,7 +19,7 @@ use crate::get::Found;
 use crate::heal::Depth;
 use crate::holder::{Lease, NOT_MINE};
 use crate::inline::Whose;
-use crate::moving::{Crossing, Side, has_uploads};
+use crate::moving::{Crossing, Side, newest_upload};
 use crate::place::{UploadSpot, home};
 use crate::properties::Properties;
 use crate::put::{Change, Versioning};
@@ -211,8 +211,9 @@ impl Store {
         let (old, spot) = (&crossing.old, crossing.spot());
         let pass = old.holder.enter(&spot.register).await?;
         let decided = decide(old, &pass, &spot.register, spot.slot, Want::Latest).await?;
+        let (bucket, key) = (crossing.bucket, &crossing.key);
         Ok(decided.history.current().is_none()
-            && !has_uploads(old, crossing.bucket, &crossing.key, spot.slot).await?)
+            && newest_upload(old, bucket, key, spot.slot).await?.is_none())
     }
 
     async fn leave(&self, crossing: &Crossing) -> Leave {
@@ -304,7 +305,9 @@ impl Crossing {
         let (key, slot) = (&self.key, self.location.slot);
         let missing = |head: &&Head| is_large(head) && !copies.contains_key(&head.order);
         if versions.iter().any(|head| missing(&head))
-            || has_uploads(&self.old, self.bucket, key, slot).await?
+            || newest_upload(&self.old, self.bucket, key, slot)
+                .await?
+                .is_some()
         {
             return Ok(Leave::Left);
         }

@@ -18,7 +18,7 @@ use crate::rig::{
     Rig, bucket, calm, content, delete, delete_version, deployment, find, get, grant, heads, key,
     list_of, names, put, put_of, register, slot_of, try_put, version,
 };
-use crate::upload_crashes::mortal_set;
+use crate::upload_crashes::{mortal, mortal_set};
 use crate::uploads::{abort, complete, create, part, parts};
 
 /// Two pools of one set each.
@@ -249,6 +249,44 @@ async fn an_upload_keeps_its_key_until_it_ends() {
     assert!(Shore::is_gone(&shore.old, "a").await);
 }
 
+/// How many uploads a list shows.
+async fn open_uploads(store: &Store) -> usize {
+    let request = UploadsRequest {
+        bucket: bucket(),
+        prefix: String::new(),
+        after: None,
+        delimiter: None,
+        entries_max: 10,
+    };
+    store.list_uploads(&request).await.unwrap().entries.len()
+}
+
+/// Fails if any open upload in the old home draws its key back there.
+#[tokio::test(start_paused = true)]
+async fn a_begin_that_was_cut_off_hides_no_later_upload() {
+    let (shore, bytes) = (Shore::new(), content(200 << 10, 1));
+    // It reaches two drives of four: enough to be finished, and not those that a scan asks first.
+    let (before, _) = mortal(&shore.old, 1, 0, &[2, 3]);
+    let begun = tokio::time::timeout(Duration::from_secs(30), create(&before, "k")).await;
+    assert!(!matches!(begun, Ok(Ok(_))));
+    drop(before);
+    let store = shore.store(2, &all_in(1, Some(0)));
+    let id = create(&store, "k").await.unwrap();
+    assert_eq!(open_uploads(&store).await, 1);
+    shore.old.twins[0].fail(Fault::Offline);
+    assert_eq!(open_uploads(&store).await, 2, "the first one shows");
+    shore.old.twins[0].mend(Fault::Offline);
+    let only = part(&store, "k", id, 1, &bytes).await;
+    complete(&store, "k", id, vec![only]).await.unwrap();
+    assert!(get(&store, "k").await == Ok(bytes));
+    // Nor does it draw the bytes of a write away from the object.
+    let bytes = content(200 << 10, 2);
+    put(&store, "k", &bytes).await;
+    relocate(&store, "k").await;
+    assert_eq!(open_uploads(&store).await, 0);
+    assert!(get(&store, "k").await == Ok(bytes));
+}
+
 /// Fails if a move ends that saw no object, and a page later no open upload.
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_is_completed_behind_the_mover_is_not_left_there() {
@@ -320,22 +358,14 @@ async fn who_hears_of_a_move_while_listing_misses_no_upload_and_no_part() {
     calm().await;
     drop(ahead);
     let store = shore.store(2, &all_in(0, None));
-    let request = UploadsRequest {
-        bucket: bucket(),
-        prefix: String::new(),
-        after: None,
-        delimiter: None,
-        entries_max: 10,
-    };
     let old = &shore.old.twins;
     old.iter().for_each(|twin| twin.fail(Fault::Stall));
     let hear = async {
         store.set_homes(&all_in(1, Some(0)));
         old.iter().for_each(|twin| twin.mend(Fault::Stall));
     };
-    let (page, listed, ()) =
-        tokio::join!(store.list_uploads(&request), parts(&store, "a", id), hear);
-    assert_eq!(page.unwrap().entries.len(), 1);
+    let (open, listed, ()) = tokio::join!(open_uploads(&store), parts(&store, "a", id), hear);
+    assert_eq!(open, 1);
     assert_eq!(listed, Ok(vec![first]));
 }
 
