@@ -270,7 +270,7 @@ async fn a_completion_cut_off_anywhere_is_old_or_new_and_can_be_asked_for_again(
     }
 }
 
-/// Fails if a row is finished that lists files which are gone.
+/// Fails if a part is replaced while a drive that is not heard may have a row that lists its files.
 #[tokio::test(start_paused = true)]
 async fn a_completion_that_was_cut_off_shows_no_part_that_was_written_anew() {
     for writes in 0..8 {
@@ -298,6 +298,34 @@ async fn a_completion_that_was_cut_off_shows_no_part_that_was_written_anew() {
         let what = format!("after {writes} writes");
         case.check(&store, &[shown], &what).await;
     }
+}
+
+/// Fails if a row is finished without a look for the files that it lists.
+#[tokio::test(start_paused = true)]
+async fn a_completion_whose_files_are_gone_is_never_finished() {
+    let mut was_met = false;
+    for writes in 0..8 {
+        let case = Case::new().await;
+        let (store, _) = mortal(&case.rig, 2, writes, &[3]);
+        let done = complete(&store, "k", case.id, case.named.clone());
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), done).await;
+        drop(store);
+        case.rig.crash();
+        // A part that is coded anew loses its files unheard by the last drive. Here a blank one answers for that.
+        let mut others = Rig::new(2, 2);
+        others.twins[..3].clone_from_slice(&case.rig.twins[..3]);
+        let store = others.store(3);
+        let again = try_part(&store, "k", case.id, 1, b"anew").await;
+        calm().await;
+        put(&store, "another", b"batch").await;
+        calm().await;
+        drop(store);
+        was_met |= again.is_ok() && heads(&case.rig.twins[3], "k").await.len() > 1;
+        let shown: &[u8] = if again.is_ok() { b"old" } else { &case.whole };
+        let what = format!("after {writes} writes");
+        case.check(&case.rig.store(4), &[shown], &what).await;
+    }
+    assert!(was_met, "no row was left that lists files which are gone");
 }
 
 #[tokio::test(start_paused = true)]
