@@ -354,7 +354,13 @@ impl Node {
 
     /// Lets drives vote that hold everything.
     async fn recount(&self) -> Census {
+        // One that begins to join later has no seat until the next round admits it.
+        let due = joining(&self.formed);
         admit(&self.formed, &self.ledger, &self.store).await;
+        for drive in &due {
+            let seat = store_seat(&self.formed, drive, &self.ledger);
+            assert!(seat.is_some(), "a drive that joins was not admitted");
+        }
         let mut recount = self.store.walk(Depth::Rows, None);
         while recount.step().await {}
         for drive in joining(&self.formed) {
