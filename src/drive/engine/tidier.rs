@@ -15,7 +15,7 @@ use super::head::{self, Location};
 use super::keeper::Keeper;
 use super::keys;
 use super::orphans::{STAGED_MAX, YOUNG, remove_orphans};
-use super::queue::{Job, MovedRow};
+use super::queue::{Answer, Job, MovedRow};
 use super::replay::Reader;
 use super::segment::{FIRST_BATCH, Purpose, SPARES, Segment};
 use super::shared::{Part, Shared};
@@ -332,12 +332,7 @@ fn salvage_run(keeper: &Keeper, runs: &[Arc<Run>]) -> Result<(), Error> {
         run = run.meta().id.0,
         "a block of the index is damaged: the drive does not vote until it is rebuilt"
     );
-    let join = || {
-        let (answer, answered) = oneshot::channel();
-        shared.queue.push(Job::Standing(Standing::Joining, answer));
-        let joined = answered.blocking_recv();
-        joined.unwrap_or_else(|_| Err(Error::Offline("the committer stopped".into())))
-    };
+    let join = || wait_for(shared, |answer| Job::Standing(Standing::Joining, answer));
     join()?;
     replace(keeper, std::slice::from_ref(run.meta()), |writer| {
         let written = salvage(run, below, writer)?;
@@ -538,8 +533,13 @@ fn move_rows(shared: &Shared, moves: Vec<MovedRow>) -> Result<(), Error> {
     if moves.is_empty() {
         return Ok(());
     }
+    wait_for(shared, |answer| Job::Move(moves, answer))
+}
+
+/// Has the committer do a job.
+fn wait_for(shared: &Shared, job: impl FnOnce(Answer<()>) -> Job) -> Result<(), Error> {
     let (answer, answered) = oneshot::channel();
-    shared.queue.push(Job::Move(moves, answer));
+    shared.queue.push(job(answer));
     answered
         .blocking_recv()
         .unwrap_or_else(|_| Err(Error::Offline("the committer stopped".into())))
