@@ -198,7 +198,7 @@ impl Union {
                     Err(drive::Error::Corrupt(why)) => {
                         tracing::warn!(place = cursor.place, why, "damage in a drive's index");
                         *sight = Sight::Blind;
-                        self.blinded = self.blinded.or([cursor.place].into_iter().collect());
+                        self.blinded.insert(cursor.place);
                     }
                     Err(error) => {
                         tracing::warn!(place = cursor.place, %error, "a drive dropped out of a walk");
