@@ -217,6 +217,30 @@ def more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
 
 @check
 @needs(3)
+def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
+    """Each would learn it from the others, who are about to do the same."""
+    with Pools(3, (2, 2)) as pools:
+        nodes, bucket = pools.nodes, pools.nodes[0].bucket()
+        stored = fill(patient(nodes[1]), bucket, 30)
+
+        def all_anew(named):
+            for node in nodes:
+                node.kill()
+            for node in nodes:
+                node.arguments = named
+                node.spawn()
+
+        all_anew(pools.named[:1])
+        for node in nodes:
+            says(node, "a pool is left out")
+        all_anew(pools.named)
+        for node in nodes:
+            node.wait()
+        same(patient(nodes[2]), bucket, stored, "with both pools again")
+
+
+@check
+@needs(3)
 def new_nodes_take_the_place_of_old_ones_while_clients_go_on(plan):
     with Pools(4, (1,), later=4) as pools:
         old, new = pools.nodes, pools.later

@@ -49,12 +49,22 @@ pub enum Objection {
 }
 
 /// What a node says of its ledger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Met {
     /// Whether it has a vote, and so may help to a majority.
     votes: bool,
     generation: u16,
     last: Option<LogId<u64>>,
+    /// Who votes, as far as it knows: two sets while that changes.
+    voters: Vec<BTreeSet<u64>>,
+}
+
+/// Whether these nodes are enough for one without records to learn the ledger: half of all that vote there.
+pub(crate) fn can_teach(others: &BTreeMap<u64, Met>) -> bool {
+    let votes = |node: &&u64| others.get(node).is_some_and(|met| met.votes);
+    let is_half = |all: &BTreeSet<u64>| 2 * all.iter().filter(votes).count() >= all.len().max(1);
+    let mut voting = others.values().filter(|met| met.votes);
+    voting.any(|met| !met.voters.is_empty() && met.voters.iter().all(is_half))
 }
 
 /// Asks nodes for their ledgers, side by side. Those that do not answer in time are left out.
@@ -68,6 +78,7 @@ pub async fn meet(wire: Arc<dyn Wire>, nodes: &[u64], within: Duration) -> BTree
                 votes,
                 generation,
                 last,
+                voters,
                 ..
             } = reply
             else {
@@ -77,6 +88,7 @@ pub async fn meet(wire: Arc<dyn Wire>, nodes: &[u64], within: Duration) -> BTree
                 votes,
                 generation,
                 last,
+                voters,
             };
             Some((to, met))
         }

@@ -24,6 +24,7 @@ use crate::raft::{LogStore, Machine, TypeConfig, is_latecomer, is_newcomer, open
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
 use crate::state::State;
+use crate::voters::wait_for_teachers;
 use crate::wire::{Link, Links, Nobody, Reply, Request, Stamped, Wire};
 
 /// Entries between two snapshots of a server.
@@ -96,6 +97,14 @@ impl LedgerConfig {
             snapshot_every: SNAPSHOT_EVERY,
         }
     }
+
+    pub(crate) fn others(&self) -> Others {
+        match (self.nodes.len() <= 1, self.fewer) {
+            (true, _) => Others::None,
+            (false, false) => Others::Know,
+            (false, true) => Others::KnowMore,
+        }
+    }
 }
 
 /// This node's part of the ledger.
@@ -143,20 +152,21 @@ impl Ledger {
     async fn begin(config: LedgerConfig) -> Result<Arc<Self>, Error> {
         let sealer = Sealer::new(&config.secret);
         let alone = config.nodes.len() <= 1;
-        let others = match (alone, config.fewer) {
-            (true, _) => Others::None,
-            (false, false) => Others::Know,
-            (false, true) => Others::KnowMore,
-        };
+        let others = config.others();
+        wait_for_teachers(&config, &sealer).await?;
         let (drives, added) = (config.drives, &config.added);
         let (mut mirror, records) = Mirror::open(drives, added, sealer.clone(), others).await?;
         mirror.wait_for_drives(true);
         let (mut log, machine) = open(mirror, &records)?;
         let found = log.last();
         let newcomer = !alone && is_newcomer(&records);
-        let latecomer = is_latecomer(&records);
-        if newcomer && !latecomer {
-            machine.note_newcomer(true).await?;
+        // One that had more pools has known a ledger, and founds none.
+        let latecomer = is_latecomer(&records) || newcomer && config.fewer;
+        if newcomer && !is_latecomer(&records) {
+            match latecomer {
+                true => machine.note_latecomer().await?,
+                false => machine.note_newcomer(true).await?,
+            }
             log.deny_vote().await?;
         }
         let mut raft_config = raft_config(alone, config.snapshot_every)?;

@@ -155,6 +155,15 @@ impl Copies {
             || sound.count() >= drives.len() - drives.len() / 2
     }
 
+    /// Whether the records are of no use, and must be learned from other nodes.
+    fn are_void(&self, drives: &[Arc<dyn Drive>], others: Others) -> Result<bool, Error> {
+        match (self.is_sound(drives), others) {
+            (true, Others::None | Others::Know) => Ok(false),
+            (false, Others::None) => Err(Error::TooFewDrives),
+            (false, Others::Know) | (_, Others::KnowMore) => Ok(true),
+        }
+    }
+
     /// Removes every record.
     async fn forget(&mut self, drives: &[Arc<dyn Drive>]) -> Result<(), Error> {
         for (drive, scan) in drives.iter().zip(&mut self.scans) {
@@ -169,6 +178,15 @@ impl Copies {
         self.newest.clear();
         Ok(())
     }
+}
+
+fn records_of(newest: &Newest) -> Records {
+    let name = |name: &Bytes| {
+        String::from_utf8_lossy(name.get(PREFIX.len()..).unwrap_or_default()).into_owned()
+    };
+    let records = newest.iter();
+    let records = records.map(|(key, (_, content))| (name(key), content.clone()));
+    records.filter(|(name, _)| name != OPENED).collect()
 }
 
 impl Mirror {
@@ -188,13 +206,9 @@ impl Mirror {
         let mut copies = Copies::read(&drives, &sealer).await?;
         let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
         let sequence = sequences.max().unwrap_or(0) + AWAY_MAX;
-        match (copies.is_sound(&drives), others) {
-            (true, Others::None | Others::Know) => {}
-            (false, Others::None) => return Err(Error::TooFewDrives),
-            (false, Others::Know) | (_, Others::KnowMore) => {
-                tracing::warn!("too few drives know all of the ledger: this node learns it anew");
-                copies.forget(&drives).await?;
-            }
+        if copies.are_void(&drives, others)? {
+            tracing::warn!("too few drives know all of the ledger: this node learns it anew");
+            copies.forget(&drives).await?;
         }
         copies.scans.extend(scan_all(&added, PREFIX).await);
         drives.extend(added);
@@ -209,13 +223,24 @@ impl Mirror {
         };
         // A drive that does not take them is one of the minority until it is opened anew.
         mirror.write_lacking(&copies.scans).await?;
-        let name = |name: &Bytes| {
-            String::from_utf8_lossy(name.get(PREFIX.len()..).unwrap_or_default()).into_owned()
-        };
-        let records = mirror.newest.iter();
-        let records = records.map(|(key, (_, content))| (name(key), content.clone()));
-        let records = records.filter(|(name, _)| name != OPENED).collect();
+        let records = records_of(&mirror.newest);
         Ok((mirror, records))
+    }
+
+    /// The records that [`open`](Self::open) would forget. Writes nothing.
+    pub(crate) async fn at_stake(
+        drives: &[Arc<dyn Drive>],
+        added: &BTreeSet<DriveId>,
+        sealer: &Sealer,
+        others: Others,
+    ) -> Result<Records, Error> {
+        let mut drives = drives.to_vec();
+        drives.retain(|drive| !added.contains(&drive.identity().drive));
+        let copies = Copies::read(&drives, sealer).await?;
+        Ok(match copies.are_void(&drives, others)? {
+            true => records_of(&copies.newest),
+            false => Records::new(),
+        })
     }
 
     /// Removes every record, readable or not, and begins with none.

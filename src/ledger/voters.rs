@@ -4,18 +4,22 @@
 //! what was committed by then: else it might act against what it had promised.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use openraft::{BasicNode, ChangeMembers, LogId, Vote};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::anew::{can_teach, meet};
 use crate::error::Error;
-use crate::ledger::{Ledger, NodeConfig};
+use crate::ledger::{Ledger, LedgerConfig, NodeConfig};
+use crate::mirror::{Mirror, Others};
+use crate::raft::is_newcomer;
+use crate::seal::Sealer;
 use crate::wire::{Reply, Request};
 
 /// More voters make changes slower, and the ledger hardly safer. The other nodes learn.
@@ -30,6 +34,37 @@ const TEND_PAUSE: Duration = Duration::from_millis(500);
 const TEND_WAIT: Duration = Duration::from_secs(5);
 /// Entries by which a node may lag behind that becomes a voter.
 const LAG_MAX: u64 = 100;
+/// How often a node says that it waits for others to learn from.
+const WARN_EVERY: Duration = Duration::from_secs(5);
+
+/// A node that is to forget its records keeps them until enough others are there that can teach it: if all forgot at once,
+/// nothing would be left.
+pub(crate) async fn wait_for_teachers(config: &LedgerConfig, sealer: &Sealer) -> Result<(), Error> {
+    let why = match config.others() {
+        Others::None => return Ok(()),
+        Others::Know => {
+            "too many of its drives are new. If it is so on most nodes, recover or restore the ledger"
+        }
+        Others::KnowMore => {
+            "a pool is left out. If it is so on most nodes, name it again; one that is empty leaves node by node"
+        }
+    };
+    let at_stake = Mirror::at_stake(&config.drives, &config.added, sealer, config.others());
+    if is_newcomer(&at_stake.await?) {
+        return Ok(());
+    }
+    let mut others: Vec<u64> = config.nodes.keys().copied().collect();
+    others.retain(|node| *node != config.node);
+    let mut warned = Instant::now();
+    while !can_teach(&meet(Arc::clone(&config.wire), &others, MEET_WAIT).await) {
+        if warned.elapsed() >= WARN_EVERY {
+            tracing::warn!("this node waits for others to learn the ledger from: {why}");
+            warned = Instant::now();
+        }
+        sleep(MEET_PAUSE).await;
+    }
+    Ok(())
+}
 
 /// Brings this node to the ledger, and others as long as it leads.
 pub(crate) async fn tend(ledger: Weak<Ledger>) {

@@ -16,7 +16,8 @@ use types::DeploymentId;
 use crate::assemble::interfaces;
 use crate::cluster::{LedgerWire, Place};
 use crate::config::{self, Config, whoami};
-use crate::form::{FormError, Formed, Looked, look};
+use crate::form::{FormError, Formed, Looked, has_fewer_pools, look, remember_pools};
+use crate::intent::{IntentError, check_pools};
 use crate::journal::Journal;
 use crate::layout::Layout;
 use crate::offline::OfflineDrive;
@@ -69,6 +70,9 @@ pub enum AnewError {
     /// The drives cannot be had.
     #[error(transparent)]
     Form(#[from] FormError),
+    /// The pools that are named are not those of the ledger.
+    #[error(transparent)]
+    Intent(#[from] IntentError),
     /// Logs cannot be had as asked for.
     #[error(transparent)]
     Telemetry(#[from] telemetry::Error),
@@ -161,7 +165,7 @@ impl Stopped {
         remains.judge(self.me, &self.meet().await)?;
         let state = State::clone(&remains.state());
         let buckets = state.buckets.len();
-        let generation = remains.begin(self.me, state, self.used()).await?;
+        let generation = self.begin(remains, state).await?;
         Ok(format!(
             "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n\
              Lost is what other nodes took and this one did not hear of: the last buckets made or deleted, settings, \
@@ -190,7 +194,7 @@ impl Stopped {
         };
         let state = backup.restored(&known);
         let buckets = state.buckets.len();
-        let generation = remains.begin(self.me, state, self.used()).await?;
+        let generation = self.begin(remains, state).await?;
         Ok(format!(
             "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n{since}\n\
              Settings and credentials are those of the backup.\n\
@@ -200,6 +204,20 @@ impl Stopped {
                 false => ", then the others: they join it",
             }
         ))
+    }
+
+    /// Drives of pools that are left out have no part in the new ledger: the next start must not wait to hear what they know.
+    async fn begin(&self, remains: Remains, state: State) -> Result<u16, AnewError> {
+        let has_fewer = has_fewer_pools(&self.formed).await;
+        if has_fewer {
+            check_pools(&state, &self.formed)?;
+        }
+        let generation = remains.begin(self.me, state, self.used()).await?;
+        if has_fewer {
+            let noted = remember_pools(&self.formed).await;
+            noted.map_err(IntentError::from)?;
+        }
+        Ok(generation)
     }
 
     /// The highest generation that the drives of this node ever met, whatever the ledger says.
