@@ -259,6 +259,12 @@ impl Ledger {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         let metrics = self.raft.metrics().borrow().clone();
         let members = metrics.membership_config.membership();
+        // A change takes two entries, and whoever made the first may have stopped there. Until the second, both sets must agree.
+        if let [_, goal] = &members.get_joint_config()[..] {
+            let ended = self.raft.change_membership(goal.clone(), true);
+            ended.await.map_err(|error| failed(&error))?;
+            return Ok(());
+        }
         let unknown = |node: &&u64| members.get_node(node).is_none();
         if let Some(node) = self.nodes.keys().find(unknown) {
             let added = self.raft.add_learner(*node, BasicNode::default(), false);

@@ -172,3 +172,22 @@ async fn two_new_ledgers_become_one() {
     }
     joined(&cluster, &[1, 2, 3], 2, "all").await;
 }
+
+/// Fails if the first of its two entries stays the last: node 1 would be needed for ever.
+#[tokio::test]
+async fn a_change_of_the_voters_that_was_held_up_is_finished() {
+    let cluster = Cluster::form(3).await;
+    cluster.ledger(1).propose(create("first")).await.unwrap();
+    for node in 1..=3 {
+        cluster.crash(node).await;
+    }
+    let generation = cluster.recover(1).await.unwrap();
+    for node in 1..=3 {
+        cluster.start(node).await;
+    }
+    assert!(cluster.hold_up_new_voters(Duration::from_secs(9)).await > 0);
+    joined(&cluster, &[1, 2, 3], generation, "before").await;
+    sleep(Duration::from_secs(3)).await;
+    cluster.crash(1).await;
+    joined(&cluster, &[2, 3], generation, "after").await;
+}

@@ -35,6 +35,8 @@ struct Net {
     lose: AtomicU32,
     /// Whether gossip knows nobody.
     forgetful: Mutex<bool>,
+    /// Whether entries get lost by which node 1 shares its vote, and how many did.
+    no_joints: Mutex<Option<u32>>,
 }
 
 impl Net {
@@ -56,6 +58,14 @@ impl Net {
             .collect()
     }
 
+    fn swallows(&self, request: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(request);
+        let is_joint = text.starts_with("{\"Append\"") && text.contains("\"configs\":[[1],[");
+        let mut lost = self.no_joints.lock();
+        let lost = lost.as_mut().filter(|_| is_joint);
+        lost.map(|lost| *lost += 1).is_some()
+    }
+
     /// Whether the answer to a proposal gets lost.
     fn loses(&self, to: u64, request: &[u8]) -> bool {
         let proposes = request.starts_with(b"{\"Propose\"") && *self.deaf.lock() == to;
@@ -75,7 +85,7 @@ impl Wire for Line {
         let (net, node) = (Arc::clone(&self.net), self.node);
         let lost = || WireError::Unknown("lost".to_owned());
         let answer = async move {
-            if !net.joins(node, to) {
+            if !net.joins(node, to) || net.swallows(&request) {
                 return std::future::pending().await;
             }
             let ledger = net.ledgers.lock().get(&to).cloned();
@@ -234,6 +244,13 @@ impl Cluster {
     pub(crate) fn lose_answers_to(&self, node: u64, count: u32) {
         *self.net.deaf.lock() = node;
         self.net.lose.store(count, Ordering::SeqCst);
+    }
+
+    /// For a while, lets no change of the voters from node 1 alone to others through. Says how often one was tried.
+    pub(crate) async fn hold_up_new_voters(&self, time: Duration) -> u32 {
+        *self.net.no_joints.lock() = Some(0);
+        sleep(time).await;
+        self.net.no_joints.lock().take().unwrap()
     }
 
     pub(crate) fn forget_the_living(&self) {
