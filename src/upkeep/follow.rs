@@ -7,7 +7,7 @@ use ledger::{Command, Grant, Lease, Ledger, State};
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
-use types::{NodeId, Slot, StartId};
+use types::{Epoch, NodeId, Slot, StartId};
 
 use crate::homes::homes_of;
 
@@ -21,6 +21,7 @@ pub struct Follower {
     me: NodeId,
     start: StartId,
     leases: Vec<Lease>,
+    generation: u16,
 }
 
 impl Follower {
@@ -30,6 +31,7 @@ impl Follower {
             me,
             start,
             leases: Vec::new(),
+            generation: 0,
         }
     }
 
@@ -38,6 +40,11 @@ impl Follower {
     pub fn tell(&mut self, state: &State, store: &Store) {
         // A lease is good for the homes that were told before it.
         store.set_homes(&homes_of(&state.pools));
+        // A ledger that was begun anew knows of no lease, and so could not fence one.
+        if std::mem::replace(&mut self.generation, state.generation) < state.generation {
+            let void = Epoch::new(state.generation, 0);
+            (0..Slot::COUNT).for_each(|slot| store.elsewhere(Slot::new(slot), void));
+        }
         for (slot, lease) in (0..).zip(&state.leases) {
             if self.leases.get(usize::from(slot)) == Some(lease) || lease.node == 0 {
                 continue;

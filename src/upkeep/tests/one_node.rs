@@ -153,3 +153,16 @@ async fn tombstones_are_collected_without_a_restart() {
     sleep(Duration::from_secs(600)).await;
     assert_eq!((stats.collected(), stats.healed()), (10_000, true));
 }
+
+/// Else an admission would raise its fence to that of whoever got the slot meanwhile.
+#[tokio::test(start_paused = true)]
+async fn no_lease_outlives_its_ledger() {
+    let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
+    let (ledger, store) = node_on(&twins, Arc::new(Nobody)).await;
+    assert!(store.holds(Slot::new(7)));
+    let mut anew = ledger::State::clone(&ledger.view());
+    anew.generation = 1;
+    anew.leases.clear();
+    Follower::new(NodeId::new(1), StartId::new(1)).tell(&anew, &store);
+    assert!(!store.holds(Slot::new(7)));
+}
