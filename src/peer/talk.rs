@@ -76,7 +76,7 @@ pub(crate) struct Conversation {
 
 #[derive(Default)]
 struct Open {
-    next: u64,
+    last: u64,
     waiting: Vec<wire::Question>,
     asked: HashMap<u64, Asker>,
     ended: bool,
@@ -112,8 +112,9 @@ impl Conversation {
         if open.ended || open.asked.len() >= ASKED_MAX {
             return Err(not_sent(Unsent("the node is not heard now".into())));
         }
-        let number = open.next;
-        open.next += 1;
+        // None has 0, which releases carry: one that was not sent must not speak for a question that was.
+        open.last += 1;
+        let number = open.last;
         open.asked.extend(asker.map(|asker| (number, asker)));
         let question = Some(question);
         open.waiting.push(wire::Question { number, question });
@@ -280,5 +281,26 @@ impl From<wire::Refusal> for Status {
     fn from(refusal: wire::Refusal) -> Self {
         let code = i32::try_from(refusal.code).unwrap_or(0);
         Self::with_details(code.into(), refusal.message, refusal.details)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::line::unsent;
+
+    /// An errand that surely was not sent is sent again (rule 9).
+    #[test]
+    fn a_question_that_was_sent_is_never_called_unsent() {
+        let conversation = Conversation::default();
+        let mut asked = Box::pin(conversation.ask(Question::Release(1)));
+        assert!((&mut asked).now_or_never().is_none());
+        assert_eq!(together(&mut conversation.open.lock().waiting).len(), 1);
+        conversation.release(2);
+        conversation.end(&Status::unavailable("cut"));
+        let why = asked.now_or_never().unwrap().unwrap_err();
+        assert!(unsent(&why).is_none(), "{why}");
     }
 }
