@@ -15,7 +15,7 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::Status;
@@ -166,9 +166,12 @@ async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
                 tracing::debug!(address = target.address, ?load, "connected");
                 state.send_replace(State::Up(sender));
                 pause = PAUSE_MIN;
+                let made = Instant::now();
                 let ended = connection.await;
                 tracing::debug!(address = target.address, ?load, ?ended, "disconnected");
                 state.send_replace(State::Connecting);
+                // The other end may close each connection as soon as it is made.
+                sleep_until(made + PAUSE_MIN).await;
                 continue;
             }
             Ok(Err(error)) => {

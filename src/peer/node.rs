@@ -157,9 +157,12 @@ impl Node {
         let Some(answer) = answer else {
             return false;
         };
+        // Requests need these lines, too, and each has its own pause between two attempts.
+        let is_usable = self.reads.is_up() && self.writes.is_up();
         for seat in &seats {
             let is_of = |state: &&wire::DriveState| state.seat.and_then(read_seat) == Some(seat.id);
             match answer.drives.iter().find(is_of) {
+                Some(_) if !is_usable && seat.addressee().is_err() => {}
                 Some(state) => seat.heard(state),
                 None => seat.lost("its node has no drive there yet"),
             }
