@@ -51,6 +51,19 @@ def a_node_that_is_cut_off_is_not_ready():
         lab.mend()
 
 
+@check
+@needs(4)
+def a_node_is_not_ready_to_stop_while_others_need_it():
+    """It sees all drives itself. Two others do not see each other's, and would be left with half."""
+    with Lab(4, 4, network=True) as lab:
+        one, two, third, _ = lab.start().nodes
+        lab.spare(third)
+        lab.network.cut(one, two)
+        soon("it is needed", lambda: third.plain("GET", "/minio/health/cluster?maintenance=true")[0] == 412, 30)
+        lab.mend()
+        lab.spare(third)
+
+
 def writes_around_a_cut(size, ends):
     """Gossip goes around the link, so both ends keep their slots. `ends` chooses them."""
     with Lab(4, 4, network=True) as lab:

@@ -19,6 +19,9 @@ pub(crate) trait Node: Send + Sync + 'static {
     /// How it and its sets are.
     fn health(&self) -> HealthView;
 
+    /// Whether another node, which may see fewer drives, could not do without this one.
+    fn is_needed_by_others(&self) -> impl Future<Output = bool> + Send;
+
     /// What its rooms say for a page of metrics.
     fn facts(&self) -> Facts;
 
@@ -103,9 +106,16 @@ impl<N: Node, S: Service> Service for Front<N, S> {
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
         let uri = request.uri();
         let headers = request.headers();
-        if let Some(own) =
+        if let Some(mut own) =
             self.own_answer(request.method(), uri.path(), uri.query(), headers, caller)
         {
+            let is_to_stop = Probe::parse(uri.path(), uri.query()) == Some(Probe::Maintenance);
+            if is_to_stop
+                && own.status().is_success()
+                && Box::pin(self.node.is_needed_by_others()).await
+            {
+                *own.status_mut() = StatusCode::PRECONDITION_FAILED;
+            }
             return own.map(Either::Left);
         }
         let begun = Instant::now();
@@ -147,6 +157,10 @@ mod tests {
     struct Lone;
 
     impl Node for Lone {
+        async fn is_needed_by_others(&self) -> bool {
+            false
+        }
+
         fn health(&self) -> HealthView {
             let geometry = Geometry::new(2, 2).unwrap();
             let set = SetHealth {

@@ -122,6 +122,13 @@ pub(crate) struct HealthView {
     pub(crate) default_classes: bool,
 }
 
+impl HealthView {
+    /// Whether all could be read and written without the node whose drives count as local.
+    pub(crate) fn can_spare_node(&self) -> bool {
+        self.sets.iter().all(SetHealth::can_spare_node)
+    }
+}
+
 /// The answer to a probe: a status and headers, without a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answer {
@@ -156,7 +163,7 @@ pub(crate) fn answer(probe: Probe, view: &HealthView) -> Answer {
             answer
         }
         Probe::Write => with_write_headers(plain(all(SetHealth::is_writable), 503), view),
-        Probe::Maintenance => with_write_headers(plain(all(SetHealth::can_spare_node), 412), view),
+        Probe::Maintenance => with_write_headers(plain(view.can_spare_node(), 412), view),
     }
 }
 

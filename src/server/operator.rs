@@ -56,6 +56,8 @@ pub(crate) enum Request {
     Race(Leg),
     /// Under which master keys this node writes.
     KeySetup,
+    /// Whether this node could read and write without that one.
+    Spare(u64),
 }
 
 /// Why a node did not do what it was asked.
@@ -202,6 +204,9 @@ impl Clerk {
             Request::Sessions(after, only) => json(&self.node.sessions(&after, only.as_deref())),
             Request::Race(leg) => speed::run(&self.node, leg).await,
             Request::KeySetup => Ok(self.node.keyring.source().setup().into_bytes()),
+            Request::Spare(node) => {
+                json(&self.node.health_around(NodeId::new(node)).can_spare_node())
+            }
             Request::State => json(&self.node.state()),
             Request::Busy => json(&self.node.busy()),
         }

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use access::Access;
 use admin::{DriveVitals, Vitals};
 use auth::Session;
 use drive::{Drive, Status};
+use futures_util::future::join_all;
 use http::HeaderMap;
 use kms::Keyring;
 use ledger::Ledger;
@@ -15,7 +17,7 @@ use members::{DriveFact, Member, Members};
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
-use types::{Geometry, Timestamp};
+use types::{Geometry, NodeId, Timestamp};
 use upkeep::UpkeepStats;
 
 use crate::administration::known;
@@ -36,6 +38,9 @@ use crate::seat::Seat;
 use crate::shutdown::Reins;
 use crate::tls::Certificates;
 use crate::ward::Ward;
+
+/// How long another node may take to say whether it needs this one.
+const SPARE_WITHIN: Duration = Duration::from_secs(2);
 
 /// What is asked for a page of metrics, or by a probe.
 pub(crate) struct ThisNode {
@@ -214,8 +219,9 @@ impl ThisNode {
     }
 }
 
-impl Node for ThisNode {
-    fn health(&self) -> HealthView {
+impl ThisNode {
+    /// How all looks from here, with the drives of that node as the local ones.
+    pub(crate) fn health_around(&self, node: NodeId) -> HealthView {
         let members = self.colleagues.as_ref().map(Colleagues::members);
         let phase = if *self.draining.borrow() {
             Phase::Draining
@@ -227,7 +233,7 @@ impl Node for ThisNode {
         let set = |set: &Set<Arc<Seat>>| {
             let count =
                 |test: &dyn Fn(&Seat) -> bool| set.seats.iter().filter(|seat| test(seat)).count();
-            let own = |seat: &Seat| seat.node() == self.formed.me && online(seat);
+            let own = |seat: &Seat| seat.node() == node && online(seat);
             SetHealth {
                 at: set.at,
                 geometry: self.classes(set).standard,
@@ -244,6 +250,24 @@ impl Node for ThisNode {
             sets: used.map(set).collect(),
             default_classes: self.default_classes(),
         }
+    }
+}
+
+impl Node for ThisNode {
+    fn health(&self) -> HealthView {
+        self.health_around(self.formed.me)
+    }
+
+    async fn is_needed_by_others(&self) -> bool {
+        let Some(colleagues) = &self.colleagues else {
+            return false;
+        };
+        let request = Request::Spare(self.formed.me.as_u64());
+        let ask = |other: Member| colleagues.ask_within(other.node, &request, SPARE_WITHIN);
+        let answers = join_all(colleagues.others().map(ask)).await;
+        // One that does not answer is missed by its drives.
+        let mut answers = answers.into_iter().flatten();
+        answers.any(|answer| answer == b"false")
     }
 
     fn facts(&self) -> Facts {
