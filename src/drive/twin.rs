@@ -167,6 +167,18 @@ impl Twin {
         self.state.lock().disk.files()
     }
 
+    /// The shard files that no row lists, in order. Not those that a discard was told to keep: the row
+    /// that they were kept for may never come, and a real drive finds them hours later.
+    pub fn orphans(&self) -> Vec<DataId> {
+        self.state.lock().disk.orphans()
+    }
+
+    /// Gives up all files that are staged and not committed, as a real drive does with those that
+    /// have waited for an hour. Says how many they were.
+    pub fn discard_staged(&self) -> usize {
+        self.state.lock().disk.discard_staged()
+    }
+
     /// Damages a row in the index: reads and scans that need it fail with [`Error::Corrupt`] until
     /// it is committed again. `false` if there is no such row.
     pub fn damage_row(&self, register: &Register, born: Order, order: Order) -> bool {

@@ -1,7 +1,7 @@
 //! What a twin holds, and what each request does to it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -61,6 +61,8 @@ pub(super) struct Disk {
     /// Files that no row lists any more, until their last reader has done.
     doomed: BTreeMap<DataId, Vec<u8>>,
     staged: BTreeMap<DataId, Vec<u8>>,
+    /// Files that a discard was told to keep.
+    spared: BTreeSet<DataId>,
     meta: BTreeMap<Bytes, Bytes>,
     /// As of the last batch.
     marks: Marks,
@@ -216,12 +218,18 @@ impl Disk {
             .map(|(born, order)| row_key(*born, *order))
             .collect();
         self.take_rows(&discard.register, &keys, &discard.keep);
+        self.spared.extend(discard.keep.iter().copied());
         self.batch();
         Ok(())
     }
 
     pub(super) fn staged(&mut self, data: DataId, bytes: Vec<u8>) {
         self.staged.insert(data, bytes);
+    }
+
+    /// Gives up all files that wait for their commit; says how many.
+    pub(super) fn discard_staged(&mut self) -> usize {
+        std::mem::take(&mut self.staged).len()
     }
 
     /// Holds files for a reader; says which of them are not there for new ones.
@@ -324,6 +332,16 @@ impl Disk {
     /// The shard files that are not removed.
     pub(super) fn files(&self) -> Vec<DataId> {
         self.files.keys().copied().collect()
+    }
+
+    /// Those of them that no row lists, and that no discard was told to keep.
+    pub(super) fn orphans(&self) -> Vec<DataId> {
+        let rows = self.shelves.values().flat_map(|shelf| shelf.rows.values());
+        let listed = rows.flat_map(|stored| stored.row.files.iter().copied());
+        let listed: BTreeSet<DataId> = listed.collect();
+        let mut files = self.files();
+        files.retain(|data| !listed.contains(data) && !self.spared.contains(data));
+        files
     }
 
     /// Makes a row unreadable; `false` if there is none.

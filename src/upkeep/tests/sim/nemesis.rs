@@ -234,6 +234,20 @@ pub(crate) async fn doubt(world: Arc<World>, mut chance: Chance) {
     }
 }
 
+/// Has drives give up what is staged, as if its commit had taken an hour. Often: a file waits for
+/// no longer than a few messages take.
+pub(crate) async fn tidy(world: Arc<World>, mut chance: Chance) {
+    loop {
+        sleep(chance.millis(1, 20 + 4 * world.plan.delay_max)).await;
+        let set = chance.pick(&world.bays);
+        let bay = chance.pick(&set);
+        let files = bay.twin().discard_staged();
+        if files > 0 {
+            tracing::debug!(at = ?world.net.age(), set = bay.set, place = bay.place, files, "Tidy");
+        }
+    }
+}
+
 /// Damages what the victim holds of some key.
 fn damage(world: &World, chance: &mut Chance) {
     let (set, place) = world.plan.victim;

@@ -251,6 +251,13 @@ async fn is_whole(world: &World) -> Result<(), String> {
                 bay.place
             ));
         }
+        let orphans = bay.twin().orphans();
+        if !orphans.is_empty() {
+            return Err(format!(
+                "healed, and drive {} keeps files that no row lists: {orphans:?}",
+                bay.place
+            ));
+        }
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::chance::Chance;
 use crate::clients::{History, key, live};
 use crate::far::Bay;
 use crate::mutants::Mutant;
-use crate::nemesis::{Troubles, doubt, trouble};
+use crate::nemesis::{Troubles, doubt, tidy, trouble};
 use crate::net::Net;
 use crate::node::{Node, Rooms, seat_of};
 use crate::{intent, oracles};
@@ -55,6 +55,8 @@ pub(crate) struct Plan {
     pub(crate) sealed: bool,
     /// After so many rows drives end a page, whatever they were asked for: few keys show what happens between pages.
     pub(crate) page_rows: usize,
+    /// Whether drives give up staged files while their commits are on the way.
+    pub(crate) tidies: bool,
     /// Whether buckets are made and deleted.
     pub(crate) buckets: bool,
     /// How often nodes hear who lives.
@@ -106,6 +108,8 @@ impl Plan {
             } else {
                 usize::MAX
             },
+            // Likewise: no seed that was noted before has one of these remainders.
+            tidies: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
@@ -344,6 +348,9 @@ async fn course(world: &Arc<World>) -> Result<(), String> {
     nemesis.spawn(doubt(Arc::clone(world), chance(2)));
     for stream in [4, 7] {
         nemesis.spawn(trouble(Arc::clone(world), chance(stream)));
+    }
+    if plan.tidies {
+        nemesis.spawn(tidy(Arc::clone(world), chance(8)));
     }
     // Clients that are held up for long finish in peace.
     let calm = sleep(Duration::from_millis(
