@@ -94,8 +94,8 @@ pub(crate) fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
-/// Waits until nothing is left of all the work: no more tasks than at `first`, unless those of the dead still wait.
-pub(crate) async fn at_rest(world: &World, first: usize) -> Result<(), String> {
+/// Waits until nothing is left of all the work: no more tasks than at `first`, if that is known.
+pub(crate) async fn at_rest(world: &World, first: Option<usize>) -> Result<(), String> {
     let until = world.net.age() + HEALED_WITHIN;
     // Who has led keeps Raft's tasks for the others until it leads again.
     let streams = (world.plan.nodes - 1).pow(2);
@@ -104,12 +104,12 @@ pub(crate) async fn at_rest(world: &World, first: usize) -> Result<(), String> {
             .serving()
             .iter()
             .any(|rooms| !rooms.store.busy().is_empty());
-        if !is_busy && (world.net.has_dead() || tasks() <= first + streams) {
+        if !is_busy && first.is_none_or(|first| tasks() <= first + streams) {
             return Ok(());
         }
         if world.net.age() > until {
             return Err(format!(
-                "no rest: {} tasks after {first}, busy: {is_busy}",
+                "no rest: {} tasks after {first:?}, busy: {is_busy}",
                 tasks()
             ));
         }
@@ -334,5 +334,6 @@ pub(crate) async fn settle_the_question(
     for number in 0..world.plan.keys {
         client.read(number).await?;
     }
+    away.iter().for_each(|twin| twin.mend(Fault::Offline));
     Ok(())
 }

@@ -372,7 +372,10 @@ async fn course(world: &Arc<World>) -> Result<(), String> {
     work().await?;
     oracles::look_around(world, history).await?;
     oracles::healed(world).await?;
-    oracles::at_rest(world, tasks).await?;
+    // Tasks of the dead may wait for ever, but further work must not add to them.
+    oracles::at_rest(world, (!world.net.has_dead()).then_some(tasks)).await?;
+    let tasks = oracles::tasks();
     oracles::settle_the_question(world, history).await?;
-    history.judge()
+    history.judge()?;
+    oracles::at_rest(world, Some(tasks)).await
 }
