@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drive::{Drive, Fault, Register, Scan, Space, Twin, Want};
 use futures_util::FutureExt;
-use ledger::Ledger;
+use ledger::{Ledger, State};
 use store::Depth;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -36,12 +36,17 @@ pub(crate) async fn compare_views(world: Arc<World>, ledger: Arc<Ledger>) {
         }
         let mut states = world.states.lock();
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
-        if *first != view {
+        // Equal values may still be written differently into snapshots and backups.
+        if *first != view || bytes_of(first) != bytes_of(&view) {
             tracing::debug!(at = ?world.net.age(), "first {first:?}, now {view:?}");
             let what = format!("nodes differ on entry {index} of the ledger");
             world.net.alarm(what);
         }
     }
+}
+
+fn bytes_of(state: &State) -> Vec<u8> {
+    serde_json::to_vec(state).unwrap()
 }
 
 /// No drive loses its copy of what is committed, as long as nothing newer is there.
