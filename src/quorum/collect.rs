@@ -226,6 +226,14 @@ mod tests {
         );
     }
 
+    #[cfg(feature = "mutants")]
+    #[test]
+    #[should_panic(expected = "the silent one may have a second shard")]
+    fn a_discard_before_all_were_heard_is_caught() {
+        crate::leave_out(Rule::HearAllBeforeDiscard);
+        nothing_is_discarded_below_a_row_that_may_yet_be_lost();
+    }
+
     #[test]
     fn nothing_is_discarded_below_a_row_that_may_yet_be_lost() {
         let mut ballot = votes(&[

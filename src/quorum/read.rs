@@ -293,6 +293,14 @@ mod tests {
         );
     }
 
+    #[cfg(feature = "mutants")]
+    #[test]
+    #[should_panic(expected = "right: Reask")]
+    fn a_read_that_does_not_ask_again_is_caught() {
+        crate::leave_out(Rule::AskAgain);
+        way_9_a_settled_version_that_not_all_show_is_asked_for_once_more();
+    }
+
     #[test]
     fn way_9_a_settled_version_that_not_all_show_is_asked_for_once_more() {
         let version = null(1, 2).at(1);

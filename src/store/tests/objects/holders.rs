@@ -1,6 +1,7 @@
 //! Two holders at once over the same drives: the older one is fenced.
 
 use drive::Fault;
+use quorum::Rule;
 use store::Error;
 
 use crate::rig::{Rig, calm, content, delete, find, get, put, put_new, put_of, try_put};
@@ -137,6 +138,39 @@ async fn what_was_finished_and_shown_is_not_replaced_by_what_was_ordered_in_betw
         rig.twins[0].mend(Fault::LateCommits);
         assert!(one.await.unwrap().is_err() && two.await.unwrap().is_err());
         calm().await;
-        assert_eq!(get(&rig.store(4), "k").await, Ok(first));
+        assert_eq!(get(&rig.store(4), "k").await, Ok(first), "way 14");
     }
+}
+
+/// A rule is left out by one thread, which is all that the runtime of these tests has.
+#[test]
+#[should_panic(expected = "way 14")]
+fn a_row_that_is_finished_under_its_old_order_is_caught() {
+    quorum::leave_out(Rule::FinishUnderNewOrder);
+    what_was_finished_and_shown_is_not_replaced_by_what_was_ordered_in_between();
+}
+
+/// Way 15: the drives say that nothing is there. Before the holder hears it, another one has had the
+/// slot and has written.
+#[tokio::test(start_paused = true)]
+async fn what_one_lease_decided_is_not_ordered_by_the_next() {
+    let rig = Rig::new(2, 2);
+    let (one, other) = (rig.store(1), rig.store(2));
+    rig.twins.iter().for_each(|twin| twin.fail(Fault::Stall));
+    // No task of its own: it stands still while nobody waits for it.
+    let mut late = Box::pin(put_new(&one, "k", b"1"));
+    let waited = tokio::time::timeout(std::time::Duration::from_millis(300), &mut late).await;
+    assert!(waited.is_err(), "{waited:?}");
+    rig.twins.iter().for_each(|twin| twin.mend(Fault::Stall));
+    put_new(&other, "k", b"2").await.unwrap();
+    crate::rig::grant(&one, 3);
+    assert!(late.await.is_err(), "way 15: two winners");
+    assert_eq!(get(&one, "k").await.unwrap(), b"2");
+}
+
+#[test]
+#[should_panic(expected = "way 15")]
+fn an_order_by_another_lease_than_decided_is_caught() {
+    quorum::leave_out(Rule::OneLease);
+    what_one_lease_decided_is_not_ordered_by_the_next();
 }

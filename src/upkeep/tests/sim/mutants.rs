@@ -75,13 +75,22 @@ pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
         Mutant::FencesFromPeers,
         "store: replaced::an_empty_drive_with",
     ),
-    (Mutant::LeftOut(Rule::AskAgain), "quorum: way_09"),
+    (
+        Mutant::LeftOut(Rule::AskAgain),
+        "quorum: a_read_that_does_not_ask_again",
+    ),
     (
         Mutant::LeftOut(Rule::HearAllBeforeDiscard),
-        "quorum: way_13",
+        "quorum: a_discard_before_all_were_heard",
     ),
-    (Mutant::LeftOut(Rule::FinishUnderNewOrder), "quorum: way_14"),
-    (Mutant::LeftOut(Rule::OneLease), "quorum: way_15"),
+    (
+        Mutant::LeftOut(Rule::FinishUnderNewOrder),
+        "store: holders::a_row_that_is_finished",
+    ),
+    (
+        Mutant::LeftOut(Rule::OneLease),
+        "store: holders::an_order_by_another_lease",
+    ),
 ];
 
 impl Mutant {
