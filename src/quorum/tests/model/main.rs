@@ -255,6 +255,39 @@ fn deletes_and_collection() {
     });
 }
 
+/// The second lease collects the tombstone of the first.
+#[test]
+fn one_delete_and_its_collection() {
+    let config = Config {
+        done: 2,
+        heal: true,
+        programs: &[&[Put, Delete, Get]],
+        ..THREE
+    };
+    exhausted(Config {
+        settle: true,
+        ..config
+    });
+    // The delete itself may still be on its way.
+    exhausted(Config { done: 1, ..config });
+}
+
+/// A drive is admitted before, while or after the slot changes hands.
+#[test]
+fn an_admission_and_two_leases() {
+    let config = Config {
+        wipes: 1,
+        programs: &[&[Put]],
+        ..THREE
+    };
+    exhausted(config);
+    exhausted(Config {
+        done: 1,
+        programs: &[&[Put, Get]],
+        ..config
+    });
+}
+
 /// A slot goes from one process to the other and back, while what each sent is still on its way.
 #[test]
 fn handed_over_back_and_forth() {
