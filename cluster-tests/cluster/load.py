@@ -5,6 +5,7 @@ import random
 import threading
 import time
 from collections import Counter
+from datetime import datetime, timezone
 
 from botocore.exceptions import BotoCoreError, ClientError, ConnectTimeoutError, EndpointConnectionError, IncompleteReadError, ResponseStreamingError
 
@@ -30,7 +31,7 @@ class Load:
 
     def __init__(self, clients, bucket, seed, refusals=(), rereads=0):
         self.clients, self.bucket, self.seed, self.refusals, self.rereads = clients, bucket, seed, refusals, rereads
-        self.events, self.counts, self.surprises = [], Counter(), []
+        self.events, self.counts, self.surprises, self.failures = [], Counter(), [], []
         self.acknowledged = [time.monotonic()]
         self.stop, self.threads = threading.Event(), []
 
@@ -146,6 +147,7 @@ class Load:
     def failed(self, error, kind):
         status = error.response["ResponseMetadata"]["HTTPStatusCode"] if isinstance(error, ClientError) else None
         self.counts[f"failed: {told(error)}"] += 1
+        self.failures.append(f"{datetime.now(timezone.utc):%H:%M:%S.%f} {kind}: {error}")
         if status not in (None, 503) and told(error) not in self.refusals:
             self.surprises.append(f"{kind}: {error}")
 

@@ -91,6 +91,10 @@ def no_request_fails_during_a_rolling_restart(lab, plan):
             faults.restarts(lab, dice)
     print(f"       {load.finish()}", flush=True)
     failed = {name: count for name, count in load.counts.items() if name.startswith("failed")}
+    if failed:
+        print("\n".join(load.failures))
+        for node in lab.nodes:
+            print(f"--- {node}", *(line for line in node.log.read_text().splitlines() if "was not served" in line or "S3 API " in line), sep="\n")
     equal(failed, {}, "requests that failed")
     share = load.counts["retries"] / load.requests()
     equal(share < 0.005, True, f"retries for each request, {share:.2%}, are few")
