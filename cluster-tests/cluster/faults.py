@@ -13,9 +13,9 @@ def until(seconds):
 
 
 def kills(lab, dice, seconds):
-    """kill -9 of one node, again and again; sometimes before the last one has caught up."""
-    for _ in until(seconds):
-        node = dice.choice(lab.nodes)
+    """kill -9 of one node, again and again; sometimes before the last one has caught up. Each second one leads the ledger."""
+    for round_number in until(seconds):
+        node = dice.choice(lab.nodes) if round_number % 2 else lab.leader()
         node.kill()
         time.sleep(dice.uniform(0, 4))
         node.start()
