@@ -65,6 +65,8 @@ pub struct LedgerConfig {
     pub added: BTreeSet<DriveId>,
     /// Whether it had others before, which may know more: it learns from other nodes then.
     pub fewer: bool,
+    /// Whether the deployment is known to have had a ledger: this node founds none then.
+    pub existed: bool,
     /// What records are sealed with.
     pub secret: ClusterSecret,
     /// This node.
@@ -88,6 +90,7 @@ impl LedgerConfig {
             drives,
             added: BTreeSet::new(),
             fewer: false,
+            existed: false,
             secret,
             node,
             nodes: BTreeMap::from([(node, NodeConfig::default())]),
@@ -160,13 +163,9 @@ impl Ledger {
         let (mut log, machine) = open(mirror, &records)?;
         let found = log.last();
         let newcomer = !alone && is_newcomer(&records);
-        // One that had more pools has known a ledger, and founds none.
-        let latecomer = is_latecomer(&records) || newcomer && config.fewer;
-        if newcomer && !is_latecomer(&records) {
-            match latecomer {
-                true => machine.note_latecomer().await?,
-                false => machine.note_newcomer(true).await?,
-            }
+        let latecomer = is_latecomer(&records);
+        if newcomer && !latecomer {
+            machine.note_newcomer(true).await?;
             log.deny_vote().await?;
         }
         let mut raft_config = raft_config(alone, config.snapshot_every)?;
@@ -205,7 +204,7 @@ impl Ledger {
             live: config.live,
             detour: Detour::default(),
             newcomer: AtomicBool::new(newcomer),
-            latecomer: AtomicBool::new(latecomer),
+            latecomer: AtomicBool::new(latecomer || config.existed || config.fewer),
             unvouched: Once::new(),
             barriers: AtomicU64::new(0),
             reached: tokio::sync::Mutex::new(0),

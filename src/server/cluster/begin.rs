@@ -336,6 +336,7 @@ async fn open_ledger(
         drives: formed.drives(),
         added: formed.added.clone(),
         fewer: has_fewer_pools(formed).await,
+        existed: place.layout.deployment == formed.deployment.to_string(),
         secret: formed.secret.clone(),
         node: place.me.as_u64(),
         nodes: place.nodes.iter().map(node).collect(),

@@ -191,3 +191,19 @@ async fn a_change_of_the_voters_that_was_held_up_is_finished() {
     cluster.crash(1).await;
     joined(&cluster, &[2, 3], generation, "after").await;
 }
+
+/// So it is when most nodes come up without their mounts, and hear of the deployment from one whose ledger is not open yet.
+#[tokio::test]
+async fn empty_nodes_that_know_of_a_ledger_found_no_other() {
+    let mut cluster = Cluster::form(3).await;
+    for node in 1..=3 {
+        cluster.crash(node).await;
+    }
+    cluster.existed = true;
+    for node in [1, 2] {
+        cluster.wipe(node);
+        cluster.start(node).await;
+    }
+    let ready = cluster.ledger(1).ready(Duration::from_secs(3)).await;
+    assert!(ready.is_err());
+}

@@ -108,6 +108,8 @@ pub(crate) struct Cluster {
     net: Arc<Net>,
     secret: ClusterSecret,
     drives: BTreeMap<u64, Vec<Twin>>,
+    /// Whether nodes that start are told that there was a ledger.
+    pub(crate) existed: bool,
 }
 
 impl Cluster {
@@ -117,6 +119,7 @@ impl Cluster {
         let drives = |node| (node, (0..3).map(|place| twin(node, place)).collect());
         Self {
             net: Arc::default(),
+            existed: false,
             secret: ClusterSecret::make().unwrap(),
             drives: (1..=nodes).map(drives).collect(),
         }
@@ -144,6 +147,7 @@ impl Cluster {
         let config = LedgerConfig {
             added: Default::default(),
             fewer: false,
+            existed: self.existed,
             snapshot_every: ledger::SNAPSHOT_EVERY,
             drives: self.drives(node),
             secret: self.secret.clone(),
