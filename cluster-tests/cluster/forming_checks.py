@@ -255,6 +255,22 @@ def blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
             node.wait()
 
 
+@check
+@needs(3)
+def two_deployments_with_one_secret_keep_apart(plan):
+    """Most nodes come up without their mounts while the last one is off, and found another."""
+    with plan.lab() as lab:
+        start_with_a_secret(lab)
+        lab.kill()
+        old, *blank = lab.nodes
+        for node in blank:
+            node.wipe()
+        lab.start(*blank)
+        old.spawn()
+        says(old, "certificate of another cluster")
+        equal(old.is_ready(), False, "ready among strangers")
+
+
 def files(drive):
     return {path.relative_to(drive): path.read_bytes() for path in drive.rglob("*") if path.is_file()}
 

@@ -5,6 +5,7 @@
 //! form the polynomials were random. In the second they derive from the secret, so that a place's share
 //! is always the same: it can be made again on any drive, at any time.
 
+use types::DeploymentId;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
@@ -57,9 +58,10 @@ impl ClusterSecret {
         &self.0
     }
 
-    /// What the authority between nodes is made of.
-    pub fn node_seed(&self) -> Zeroizing<[u8; 32]> {
-        self.derive("sarsen 2026-12-17 node authority v1")
+    /// What the authority between the nodes of a deployment is made of. An operator may give two of them the same secret.
+    pub fn node_seed(&self, deployment: DeploymentId) -> Zeroizing<[u8; 32]> {
+        let of_all = self.derive("sarsen 2026-12-17 node authority v1");
+        Zeroizing::new(blake3::keyed_hash(&of_all, &deployment.to_bytes()).into())
     }
 
     /// What drives are sealed with.

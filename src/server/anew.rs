@@ -145,7 +145,8 @@ impl Stopped {
             |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
         let formed = looked.form(None, elsewhere)?;
         let me = place.me;
-        let credentials = Authority::new(&formed.secret.node_seed())?.credentials(me)?;
+        let credentials =
+            Authority::new(&formed.secret.node_seed(formed.deployment))?.credentials(me)?;
         let peers = Peers::new(me, credentials, place.nodes.clone());
         let others = place.nodes.keys().filter(|node| **node != me);
         Ok(Self {

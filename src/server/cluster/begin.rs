@@ -94,7 +94,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     let (place, formed) = found(config, gate, place, &founder, looked).await?;
     let (place, formed) = (Arc::new(place), Arc::new(formed));
 
-    let (host, peers) = gate.open(&place, &formed.secret.node_seed())?;
+    let (host, peers) = gate.open(&place, &formed.secret.node_seed(formed.deployment))?;
     for seat in formed.seats().filter(|seat| seat.node() != place.me) {
         seat.connect(peers.drive(seat.node(), seat.identity()));
     }
