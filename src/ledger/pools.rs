@@ -59,11 +59,18 @@ impl Pools {
 
     /// Whether a pool is drained, and nothing is left there.
     pub fn is_out(&self, pool: u16) -> bool {
-        let holds = self.homes.contains(&pool) || self.moves.values().any(|from| *from == pool);
+        let is_home = self.homes.contains(&pool) || self.homes.is_empty() && pool == 0;
+        let holds = is_home || self.moves.values().any(|from| *from == pool);
         self.drained.contains(&pool) && !holds
     }
 
-    /// Gives slots new homes. Says which: one that is on the move can only be turned back.
+    /// Whether a slot still has its home in a pool that is to be emptied.
+    pub fn lingers(&self) -> bool {
+        self.homes.iter().any(|home| self.drained.contains(home))
+    }
+
+    /// Gives slots new homes. Says which: one that is on the move can only be turned back. They may have been chosen before
+    /// a pool was drained.
     pub(crate) fn begin(&mut self, slots: &[(u16, u16)], balanced: bool) -> Vec<u16> {
         self.homes.resize(usize::from(Slot::COUNT), 0);
         let mut begun = Vec::new();
@@ -72,13 +79,14 @@ impl Pools {
                 continue;
             };
             let from = self.moves.get(slot);
-            if home == pool || from.is_some_and(|from| from != pool) {
+            if home == pool || self.drained.contains(pool) || from.is_some_and(|from| from != pool)
+            {
                 continue;
             }
             self.moves.insert(*slot, std::mem::replace(home, *pool));
             begun.push(*slot);
         }
-        self.uneven &= !balanced;
+        self.uneven &= !balanced || self.lingers();
         begun
     }
 
@@ -178,6 +186,22 @@ mod tests {
     }
 
     #[test]
+    fn the_first_pool_has_all_slots_before_any_has_moved() {
+        let mut pools = Pools::default();
+        pools.drain(&BTreeSet::from([0, 1]), 0, true).unwrap();
+        assert!(!pools.is_out(0));
+    }
+
+    #[test]
+    fn homes_that_were_chosen_before_a_drain_neither_fill_its_pool_nor_end_it() {
+        let mut pools = Pools::default();
+        pools.begin(&[(1, 1)], true);
+        pools.drain(&BTreeSet::from([0, 1]), 1, true).unwrap();
+        assert!(pools.begin(&[(2, 1)], true).is_empty());
+        assert!(pools.uneven);
+    }
+
+    #[test]
     fn the_last_pool_that_takes_keys_is_not_drained() {
         let (mut pools, known) = (Pools::default(), BTreeSet::from([0, 1, 2]));
         assert_eq!(pools.drain(&known, 3, true), Err(Refusal::NoOtherPool));
@@ -187,7 +211,7 @@ mod tests {
         assert!(!pools.uneven, "nothing new");
         assert_eq!(pools.drain(&known, 1, true), Ok(vec![]));
         assert_eq!(pools.drain(&known, 2, true), Err(Refusal::NoOtherPool));
-        pools.begin(&[(7, 2), (8, 2), (9, 1)], true);
+        pools.begin(&[(7, 2), (8, 2), (9, 2)], true);
         assert_eq!(
             pools.drain(&known, 0, false),
             Ok(vec![7, 8, 9]),

@@ -230,7 +230,7 @@ async fn give_homes(ledger: &Ledger, pools: &Pools, rooms: &[Room]) -> Result<()
     let count = slots.len();
     // What is on the move now is looked at again when it has arrived.
     let balanced = moving.is_empty();
-    if count > 0 || balanced {
+    if count > 0 || balanced && !pools.lingers() {
         let change = PoolChange::Move { slots, balanced };
         ledger.propose(Command::Pools(change)).await?;
         tracing::info!(slots = count, "slots move to other pools");
