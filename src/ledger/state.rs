@@ -217,7 +217,10 @@ impl State {
     fn change_pools(&mut self, epoch: Epoch, change: &PoolChange) -> Result<(), Refusal> {
         match change {
             PoolChange::Grow { drives, used } => {
-                self.grow(epoch, drives)?;
+                // Any of the drives may be refused, and then none has a seat.
+                let mut grown = self.clone();
+                grown.grow(epoch, drives)?;
+                *self = grown;
                 self.pools.stopped = false;
                 if *used {
                     let pools = self.seats.keys().map(|(pool, ..)| *pool).collect();
