@@ -2,6 +2,7 @@
 //! the server (SSE-S3 and SSE-KMS).
 
 mod body;
+mod plain;
 
 use access::{encryption_of, of_kms};
 use auth::Action;

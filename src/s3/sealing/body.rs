@@ -8,6 +8,7 @@ use seal::{DataKey, Envelope, Kind, OuterKey, Place, Run, Salt};
 use store::{Body, Properties};
 use types::{BucketId, Etag, VersionId};
 
+use super::plain::Plain;
 use super::{At, Lock, halves, random};
 use crate::door::Door;
 use crate::error::of_store;
@@ -33,7 +34,7 @@ struct With<'a> {
     /// What the store summed, once it has.
     sum: [u8; 16],
     /// What came since the store asked last, if the entity tag is made of that.
-    plain: Option<Vec<Bytes>>,
+    plain: Option<Plain>,
     renewed: Option<Box<Renewal>>,
     /// The envelope that the store got, if it is not the lock's.
     kept: Option<Box<Envelope>>,
@@ -75,7 +76,7 @@ impl<'a, B: Body> Sealing<'a, B> {
             md5: (summed && !lock.veils()).then(Md5::new),
             of_sum,
             sum: [0; 16],
-            plain: lock.veils().then(Vec::new),
+            plain: lock.veils().then(Plain::default),
             renewed: None,
             kept: None,
         };
@@ -136,7 +137,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
                 md5.update(&piece);
             }
             if let Some(plain) = &mut with.plain {
-                plain.push(piece.clone());
+                plain.push(&piece);
             }
             with.rest = piece;
         }
@@ -147,7 +148,7 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
     }
 
     fn summed(&mut self) -> Option<Vec<Bytes>> {
-        self.with.as_mut()?.plain.as_mut().map(std::mem::take)
+        self.with.as_mut()?.plain.as_mut().map(Plain::take)
     }
 
     fn etag(&self, md5: [u8; 16]) -> Etag {
