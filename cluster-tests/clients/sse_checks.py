@@ -127,6 +127,21 @@ def copies_and_parts_are_sealed_anew():
 
 
 @check
+def an_upload_that_asked_for_no_checksum_ends_without_its_key():
+    with started() as server:
+        s3 = connect(server)
+        at = {"Bucket": server.bucket(s3), "Key": "k"}
+        upload = {**at, "UploadId": s3.create_multipart_upload(**at, **customer(KEY))["UploadId"]}
+        sent = s3.upload_part(PartNumber=1, Body=b"part", ChecksumAlgorithm="CRC32", **upload, **customer(KEY))
+        part = {"PartNumber": 1, "ETag": sent["ETag"], "ChecksumCRC32": sent["ChecksumCRC32"]}
+        for wrong, key in (({"ChecksumCRC32": "AAAAAA=="}, customer(KEY)), ({"ETag": md5_tag(b"other")}, {})):
+            refused("InvalidPart", s3.complete_multipart_upload, MultipartUpload={"Parts": [part | wrong]}, **upload, **key)
+        s3.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+        equal(s3.get_object(**at, **customer(KEY))["Body"].read(), b"part")
+        equal(s3.get_object_attributes(ObjectAttributes=["ObjectSize"], **at, **customer(KEY))["ObjectSize"], 4)
+
+
+@check
 def keys_are_refused_without_tls(server):
     # boto3 itself does not send them.
     s3, bucket = server.client(), server.bucket()

@@ -4,8 +4,8 @@ use http::StatusCode;
 use http::header::ETAG;
 use s3wire::{
     AbortMultipartUpload, Checksum, ChecksumType, ChecksumWanted, CompleteMultipartUpload,
-    Completed, CreateMultipartUpload, ErrorCode, ListParts, ListedPart, S3Error, UploadDescription,
-    UploadPart,
+    Completed, CompletedPart, CreateMultipartUpload, ErrorCode, ListParts, ListedPart, S3Error,
+    UploadDescription, UploadPart,
 };
 use store::{
     ChecksumForm, Complete, Extent, NewUpload, Part, Properties, PutPart, Upload, WantedChecksum,
@@ -255,9 +255,10 @@ pub(crate) async fn complete(
     let expect = expect(door, at, &op.conditions)?;
     let now = call.now;
     let (call, body) = call.split(Properties::default())?;
-    let named = s3wire::parse_complete(&body.document().await?)?;
+    let mut named = s3wire::parse_complete(&body.document().await?)?;
     let id = parse_id(&op.upload_id)?;
-    let (mut judged, mut lock) = (0, None);
+    let mut judged = 0;
+    let mut lock;
     let written = loop {
         judged += 1;
         let found = match parts_of(door, bucket.id(), &op.key, id).await {
@@ -270,11 +271,7 @@ pub(crate) async fn complete(
             found => found.map_err(|error| of_store(&error))?,
         };
         let (upload, mut parts) = found;
-        // A client's key is needed for checksums alone: the object's follows from those of its parts.
-        let spared = call.keys.object.is_none() && upload.properties.wanted.is_none();
-        if !spared || !sealing::needs_customer(&upload.properties) {
-            lock = lock_of(door, at, &call, &upload).await?;
-        }
+        lock = lock_at_end(door, at, &call, &upload, &mut named).await?;
         let lock = lock.as_ref();
         sealing::open_extents(door, at, lock, extents(&mut parts))?;
         let mut verdict = judge(op, &named, &upload, parts)?;
@@ -314,6 +311,25 @@ pub(crate) async fn complete(
     let versioned = bucket.versioning != ledger::Versioning::Off;
     let answer = completed(&op.bucket, &op.key, &written, versioned);
     Ok(sealing::with_lock(answer, lock.as_ref()))
+}
+
+/// The lock for a completion. A client's key is needed for checksums alone: the object's follows from those of its parts.
+async fn lock_at_end(
+    door: &Door,
+    at: At<'_>,
+    call: &Call,
+    upload: &Upload,
+    named: &mut [CompletedPart],
+) -> Result<Option<Lock>, S3Error> {
+    let spared = call.keys.object.is_none() && upload.properties.wanted.is_none();
+    if !spared || !sealing::needs_customer(&upload.properties) {
+        return lock_of(door, at, call, upload).await;
+    }
+    // Those that parts brought unasked stay sealed, and cannot be compared. Entity tags still tell which parts are meant.
+    for part in named {
+        part.checksum = None;
+    }
+    Ok(None)
 }
 
 /// What an upload became that is over, whichever way drives know its entity tag.
