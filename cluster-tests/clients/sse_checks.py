@@ -113,6 +113,8 @@ def copies_and_parts_are_sealed_anew():
         equal([(part["Size"], part["ChecksumCRC32"]) for part in listed],
               [(size, part["ChecksumCRC32"]) for size, part in zip((len(data), 70_000), parts)], "parts")
         s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload, **customer(KEY))
+        told = s3.get_object_attributes(ObjectAttributes=["ObjectParts"], **at, **customer(KEY))["ObjectParts"]["Parts"]
+        equal([part["ChecksumCRC32"] for part in told], [part["ChecksumCRC32"] for part in parts], "attributes of the parts")
         whole = data + data[10:70_010]
         equal(s3.get_object(**at, **customer(KEY))["Body"].read(), whole, "parts")
         for first, last in ((6 * MIB, 6 * MIB + 99), (6 * MIB + 7, 6 * MIB + 7), (65_536, len(whole) - 1)):

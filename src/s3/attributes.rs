@@ -9,6 +9,7 @@ use types::Etag;
 use crate::answer::Answer;
 use crate::door::{Call, Door};
 use crate::object::{find, shown, unlock, with_version};
+use crate::sealing::open_extents;
 
 pub(crate) async fn get(
     door: &Door,
@@ -17,7 +18,9 @@ pub(crate) async fn get(
 ) -> Result<Answer, S3Error> {
     let what = (&op.bucket, &op.key, op.version);
     let (mut found, versioned) = find(door, call, what, "GET").await?;
-    unlock(door, call, (&op.bucket, &op.key), &mut found.properties).await?;
+    let lock = unlock(door, call, (&op.bucket, &op.key), &mut found.properties).await?;
+    let at = (call.bucket(&op.bucket)?.id(), &op.key);
+    open_extents(door, at, lock.as_ref(), &mut found.properties.extents)?;
     let (head, properties) = (&found.head, &found.properties);
     let parts = properties.extents.iter().filter(|extent| extent.number > 0);
     let part = |extent: &store::Extent| ListedPart {

@@ -272,7 +272,8 @@ async fn read(
     })
 }
 
-/// How an object is encrypted, if its client may know; turns what is kept of its bytes into what clients know.
+/// How an object is encrypted, if its client may know; decrypts its checksums. Those of its parts, which may be
+/// thousands, are left to whoever tells them.
 pub(crate) async fn unlock(
     door: &Door,
     call: &Call,
@@ -282,7 +283,6 @@ pub(crate) async fn unlock(
     let at = (call.bucket(bucket)?.id(), key);
     let lock = sealing::lock_of(door, at, (call, sealing::Opening::Object), properties).await?;
     sealing::open_sums(lock.as_ref(), &mut properties.checksums)?;
-    sealing::open_extents(door, at, lock.as_ref(), &mut properties.extents)?;
     Ok(lock)
 }
 
