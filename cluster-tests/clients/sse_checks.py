@@ -81,6 +81,7 @@ def objects_answer_to_their_clients_key_alone():
         s3.put_object(Bucket="sealed", Key="plain", Body=b"x")
         refused("InvalidRequest", s3.get_object, Bucket="sealed", Key="plain", **customer(KEY))
         refused("InvalidArgument", s3.put_object, Bucket="sealed", Key="short", Body=b"x", **customer(b"short"))
+        refused("InvalidEncryptionAlgorithmError", s3.put_object, Bucket="sealed", Key="x", **customer(KEY) | {"SSECustomerAlgorithm": "AES128"})
         refused("BadDigest", s3.put_object, Bucket="sealed", Key="md5", Body=b"x", ContentMD5="AAAAAAAAAAAAAAAAAAAAAA==", **customer(KEY))
         attributes = s3.get_object_attributes(Bucket="sealed", Key="k1", ObjectAttributes=["ObjectSize"], **customer(KEY))
         equal(attributes["ObjectSize"], 1)

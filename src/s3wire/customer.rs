@@ -39,10 +39,12 @@ impl CustomerKey {
         if algorithm.is_none() && key.is_none() && md5.is_none() {
             return Ok(None);
         }
-        if algorithm.is_none_or(|name| *name != "AES256") {
-            return Err(refused("must provide a valid encryption algorithm."));
-        }
+        let algorithm =
+            algorithm.ok_or_else(|| refused("must provide a valid encryption algorithm."))?;
         let key = key.ok_or_else(|| refused("must provide an appropriate secret key."))?;
+        if *algorithm != "AES256" {
+            return Err(ErrorCode::InvalidEncryptionAlgorithmError.into());
+        }
         let md5 = md5
             .ok_or_else(|| refused("must provide the client calculated MD5 of the secret key."))?;
         let invalid = || {
@@ -129,11 +131,18 @@ mod tests {
     }
 
     #[test]
+    fn another_algorithm_has_a_code_of_its_own() {
+        let fields = [("algorithm", "aws:kms"), ("key", KEY), ("key-md5", MD5)];
+        let refused = read(OF_OBJECT, &fields).err().unwrap();
+        assert_eq!(refused.code, ErrorCode::InvalidEncryptionAlgorithmError);
+        assert!(refused.message.contains("AES256"), "{}", refused.message);
+    }
+
+    #[test]
     fn what_is_missing_or_wrong_is_named() {
         let short = BASE64_STANDARD.encode("short");
         for (algorithm, key, md5, why) in [
             ("", KEY, MD5, "valid encryption algorithm"),
-            ("aws:kms", KEY, MD5, "valid encryption algorithm"),
             ("AES256", "", MD5, "appropriate secret key"),
             ("AES256", KEY, "", "calculated MD5 of"),
             ("AES256", "?", MD5, "was invalid"),

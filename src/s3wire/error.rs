@@ -71,6 +71,7 @@ codes! {
     InvalidBucketState CONFLICT "The request is not valid for the current state of the bucket."
     InvalidClientTokenId FORBIDDEN "The security token included in the request is invalid."
     InvalidDigest BAD_REQUEST "The Content-MD5 or checksum value that you specified is not valid."
+    InvalidEncryptionAlgorithmError BAD_REQUEST "The Encryption request you specified is not valid. Supported value: AES256."
     InvalidIdentityToken BAD_REQUEST "The web identity token that was passed could not be validated."
     InvalidLocationConstraint BAD_REQUEST "The specified location constraint is not valid."
     InvalidObjectState FORBIDDEN "The operation is not valid for the current state of the object."
