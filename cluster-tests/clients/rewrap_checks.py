@@ -406,7 +406,11 @@ def policies_keep_a_tenant_to_their_master_keys():
         refused("AccessDenied", tenant.put_object, Bucket=bucket, Key="by-default")
 
         writer = user("writer", {"Action": "kms:Decrypt", "Resource": "arn:minio:kms:::*"})
-        part = {"PartNumber": 1, "ETag": writer.upload_part(PartNumber=1, Body=b"part", **upload)["ETag"]}
-        writer.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+        part = {"PartNumber": 1, "ETag": owner.upload_part(PartNumber=1, Body=b"other", **upload)["ETag"]}
+        refused("AccessDenied", writer.upload_part, PartNumber=2, Body=b"part", **upload)
+        refused("AccessDenied", writer.list_parts, **upload)
+        refused("AccessDenied", writer.complete_multipart_upload, MultipartUpload={"Parts": [part]}, **upload)
+        owner.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+        writer.put_object(Body=b"part", **under("tenant-b"))
         refused("AccessDenied", writer.get_object, **theirs)
         equal(owner.get_object(**theirs)["Body"].read(), b"part", "what somebody wrote who may not read")

@@ -179,7 +179,7 @@ pub(crate) async fn bucket_key(
             source.kind(),
             master.as_deref().unwrap_or(source.default_key()),
         );
-        may_use(door, call, Action::GenerateDataKey, key).await?;
+        may_use(door, call, &[Action::GenerateDataKey], key).await?;
     }
     let era = door.ledger.view().keys.era;
     let found = door.keyring.bucket_key(bucket, master.as_deref(), era);
@@ -191,11 +191,15 @@ pub(crate) async fn bucket_key(
 async fn may_use(
     door: &Door,
     call: &Call,
-    action: Action,
+    actions: &[Action],
     (source, master): (&str, &str),
 ) -> Result<(), S3Error> {
     let name = Box::pin(door.keyring.proper_name(source, master)).await;
-    call.may_use_key(action, &name.map_err(of_kms)?)
+    let name = name.map_err(of_kms)?;
+    for action in actions {
+        call.may_use_key(*action, &name)?;
+    }
+    Ok(())
 }
 
 /// The key that opens an envelope. The client must have brought it if it is the client's, and nothing if it is not.
@@ -238,10 +242,13 @@ pub(crate) async fn lock_of(
     (call, opening): (&Call, Opening),
     properties: &Properties,
 ) -> Result<Option<Lock>, S3Error> {
-    let (customer, action) = match opening {
-        Opening::Object => (call.keys.object.as_ref(), Action::Decrypt),
-        Opening::Source => (call.keys.source.as_ref(), Action::Decrypt),
-        Opening::Upload => (call.keys.object.as_ref(), Action::GenerateDataKey),
+    const TO_READ: &[Action] = &[Action::Decrypt];
+    // As at AWS, where the key that an upload began with is decrypted for each of its parts.
+    const TO_GO_ON: &[Action] = &[Action::GenerateDataKey, Action::Decrypt];
+    let (customer, actions) = match opening {
+        Opening::Object => (call.keys.object.as_ref(), TO_READ),
+        Opening::Source => (call.keys.source.as_ref(), TO_READ),
+        Opening::Upload => (call.keys.object.as_ref(), TO_GO_ON),
     };
     let Some(envelope) = &properties.envelope else {
         return match customer {
@@ -252,7 +259,7 @@ pub(crate) async fn lock_of(
     let envelope = Envelope::from_bytes(envelope).map_err(|SealError| ErrorCode::InternalError)?;
     let kind = envelope.kind();
     if let Kind::Named { key, .. } = kind {
-        may_use(door, call, action, (&key.source, &key.master)).await?;
+        may_use(door, call, actions, (&key.source, &key.master)).await?;
     }
     let outer = outer(door, at.0, kind, customer).await?;
     let context = properties.context(door.store.deployment(), at.0, at.1);
