@@ -38,11 +38,11 @@ def customer_headers(key, prefix=""):
     return dict(zip(names, customer(key).values()))
 
 
-def connect(server):
+def connect(server, **config):
     warnings.filterwarnings("ignore", message="Unverified HTTPS")
     return boto3.client("s3", endpoint_url=f"https://{server.address}", region_name=REGION, verify=False,
                         aws_access_key_id=USER, aws_secret_access_key=PASSWORD,
-                        config=Config(s3={"addressing_style": "path"}, retries={"max_attempts": 1}))
+                        config=Config(s3={"addressing_style": "path"}, retries={"max_attempts": 1}, **config))
 
 
 def started():
@@ -142,6 +142,23 @@ def an_upload_that_asked_for_no_checksum_ends_without_its_key():
         s3.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
         equal(s3.get_object(**at, **customer(KEY))["Body"].read(), b"part")
         equal(s3.get_object_attributes(ObjectAttributes=["ObjectSize"], **at, **customer(KEY))["ObjectSize"], 4)
+
+
+@check
+def presigned_urls_take_their_clients_key():
+    with started() as server:
+        s3, data = connect(server, signature_version="s3v4"), body("presigned", 100 * KIB)
+        at = {"Bucket": server.bucket(s3), "Key": "k"}
+
+        def ask(method, signed, sent, payload=None):
+            url = s3.generate_presigned_url(f"{method.lower()}_object", {**at, **(customer(signed) if signed else {})})
+            status, _, answer = server.plain(method, url.partition(server.address)[2], payload, customer_headers(sent) if sent else {})
+            return status, answer
+
+        equal(ask("PUT", KEY, KEY, data)[0], 200, "the PUT")
+        equal(ask("GET", KEY, KEY), (200, data), "the GET")
+        equal(s3.get_object(**at, **customer(KEY))["Body"].read(), data, "without a URL")
+        equal([ask("GET", *keys)[0] for keys in ((None, None), (OTHER, OTHER), (OTHER, KEY))], [400, 403, 403], "without its key")
 
 
 @check
