@@ -6,7 +6,7 @@ use types::{BucketId, DeploymentId, ObjectKey};
 use zeroize::Zeroizing;
 
 use crate::SealError;
-use crate::key::{Cipher, DataKey, OuterKey, Purpose, derive};
+use crate::key::{Cipher, DataKey, OuterKey, Purpose, commit_to};
 
 const FORMAT: u8 = 1;
 const LEN: usize = 2 + 32 + 32 + 48;
@@ -175,7 +175,7 @@ impl Envelope {
         let mut envelope = Self {
             kind,
             salt,
-            commitment: **derive(&key.0, &[], &Purpose::Commit),
+            commitment: commit_to(&key.0),
             wrapped: [0; 32],
             tag: [0; 16],
         };
@@ -191,7 +191,7 @@ impl Envelope {
         let cipher = self.cipher(outer, context);
         cipher.open([0; 12], &self.aad(), &mut key[..], self.tag)?;
         // GCM alone would let somebody make an envelope that two keys open, each to another data key.
-        let commitment = derive(&key, &[], &Purpose::Commit);
+        let commitment = commit_to(&key);
         match bool::from(commitment.ct_eq(&self.commitment)) {
             true => Ok(DataKey(key)),
             false => Err(SealError),

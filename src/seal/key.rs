@@ -67,6 +67,13 @@ pub(crate) fn derive(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Key 
     derived
 }
 
+/// What shows that a data key is the right one. It is no secret, so it needs no place on the heap.
+pub(crate) fn commit_to(key: &[u8; 32]) -> [u8; 32] {
+    let mut commitment = [0; 32];
+    without_trace(|| Purpose::Commit.derive(key, &[], &mut commitment));
+    commitment
+}
+
 /// Does something with keys, and wipes the stack that it used: libraries leave copies there.
 pub(crate) fn without_trace<T>(work: impl FnOnce() -> T) -> T {
     #[inline(never)]
