@@ -53,18 +53,24 @@ pub enum Objection {
 pub struct Met {
     /// Whether it has a vote, and so may help to a majority.
     votes: bool,
+    /// Whether it was elected last, as far as it knows.
+    leads: bool,
     generation: u16,
     last: Option<LogId<u64>>,
     /// Who votes, as far as it knows: two sets while that changes.
     voters: Vec<BTreeSet<u64>>,
 }
 
-/// Whether these nodes are enough for one without records to learn the ledger: half of all that vote there.
+/// Whether these nodes are enough for one without records to learn the ledger: they can elect a leader, or are half of all
+/// that vote there and have one.
 pub(crate) fn can_teach(others: &BTreeMap<u64, Met>) -> bool {
     let votes = |node: &&u64| others.get(node).is_some_and(|met| met.votes);
-    let is_half = |all: &BTreeSet<u64>| 2 * all.iter().filter(votes).count() >= all.len().max(1);
-    let mut voting = others.values().filter(|met| met.votes);
-    voting.any(|met| !met.voters.is_empty() && met.voters.iter().all(is_half))
+    others.values().any(|met| {
+        let is_enough = |all: &BTreeSet<u64>| {
+            2 * all.iter().filter(votes).count() + usize::from(met.leads) > all.len()
+        };
+        met.votes && !met.voters.is_empty() && met.voters.iter().all(is_enough)
+    })
 }
 
 /// Asks nodes for their ledgers, side by side. Those that do not answer in time are left out.
@@ -78,14 +84,17 @@ pub async fn meet(wire: Arc<dyn Wire>, nodes: &[u64], within: Duration) -> BTree
                 votes,
                 generation,
                 last,
+                vote,
                 voters,
                 ..
             } = reply
             else {
                 return None;
             };
+            let is_its = |vote: Vote<u64>| vote.leader_id().voted_for() == Some(to);
             let met = Met {
                 votes,
+                leads: vote.is_some_and(|vote| vote.is_committed() && is_its(vote)),
                 generation,
                 last,
                 voters,
