@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -191,7 +192,8 @@ async fn watch(node: Weak<Node>) {
             let Some(node) = node.upgrade() else {
                 return;
             };
-            let changes = node.calls.changes();
+            let lines = [&node.calls, &node.reads, &node.writes];
+            let changes = select_all(lines.map(|line| Box::pin(line.changes())));
             if !node.calls.is_up() {
                 node.lost();
             }
@@ -207,7 +209,7 @@ async fn watch(node: Weak<Node>) {
             (changes, Arc::clone(&node.asked))
         };
         tokio::select! {
-            () = changes => {}
+            _ = changes => {}
             () = asked.notified() => {}
             () = sleep(LOOK_EVERY) => {}
         }
