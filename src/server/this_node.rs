@@ -265,7 +265,7 @@ impl Node for ThisNode {
         let request = Request::Spare(self.formed.me.as_u64());
         let ask = |other: Member| colleagues.ask_within(other.node, &request, SPARE_WITHIN);
         let answers = join_all(colleagues.others().map(ask)).await;
-        // One that does not answer is missed by its drives.
+        // One that does not answer, or does not know the question, must not keep all others from being restarted.
         let mut answers = answers.into_iter().flatten();
         answers.any(|answer| answer == b"false")
     }
