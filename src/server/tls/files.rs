@@ -110,12 +110,8 @@ pub(super) fn replace(
     readers: Readers,
 ) -> Result<(), Error> {
     let write = || {
-        if let Some(parent) = path.parent() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(parent)?;
-        }
+        let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let directory = make(parent.unwrap_or(Path::new(".")))?;
         let staged = path.with_extension("new");
         if staged.exists() {
             fs::remove_file(&staged)?;
@@ -125,9 +121,22 @@ pub(super) fn replace(
         let mut file = options.open(&staged)?;
         file.write_all(content.as_ref())?;
         file.sync_all()?;
-        fs::rename(&staged, path)
+        fs::rename(&staged, path)?;
+        directory.sync_all()
     };
     write().map_err(Error::file(path))
+}
+
+/// Waits until no other process works in a directory, which is made. Others wait until the file is dropped.
+pub(super) fn lock(directory: &Path) -> Result<fs::File, Error> {
+    let locked = make(directory).and_then(|file| file.lock().map(|()| file));
+    locked.map_err(Error::file(directory))
+}
+
+fn make(directory: &Path) -> std::io::Result<fs::File> {
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(0o755).create(directory)?;
+    fs::File::open(directory)
 }
 
 /// The pairs in the sub-directories of `directory`, by name. A directory with half a pair is

@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use crate::tls::Error;
 use crate::tls::authority::{Authority, DAY};
 use crate::tls::details::Purpose;
-use crate::tls::files::{Pair, Readers, replace};
+use crate::tls::files::{Pair, Readers, lock, replace};
 use crate::tls::trust::{is_for, verify};
 
 /// What clients take at most.
@@ -49,13 +49,18 @@ pub(crate) fn machine_names(interfaces: &[IpAddr]) -> Vec<String> {
 /// Sees to it that `directory` holds an authority and a certificate by it that is good for all
 /// `names` for a while from `now` on. What is good is kept.
 pub(crate) fn ensure(directory: &Path, names: &[String], now: SystemTime) -> Result<(), Error> {
-    let authority = match Authority::open(directory, None) {
-        // Somebody has cared for this one.
-        Err(error @ Error::Encrypted { .. }) => return Err(error),
-        Err(_) => Authority::create(directory, now)?,
-        Ok(kept) => kept,
-    };
+    // Nodes of one machine may share the directory.
+    let _alone = lock(directory)?;
     let leaf = leaf(directory);
+    // Clients may trust an authority that cannot be read now. A key alone is what a first start left.
+    let is_absent = |path: &Path| matches!(path.try_exists(), Ok(false));
+    let authority = match Authority::open(directory, None) {
+        Err(error @ Error::Encrypted { .. }) => return Err(error),
+        Err(_) if is_absent(&authority_path(directory)) && is_absent(&leaf.certificate) => {
+            Authority::create(directory, now)?
+        }
+        kept => kept?,
+    };
     if let Ok((_, kept)) = leaf.read(None)
         && verify(&kept, &[authority_path(directory)], now + LEAF_LEFT_MIN).is_ok()
         && names.iter().all(|name| is_for(&kept.certificate, name))
@@ -82,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_good_is_kept_and_what_is_not_is_made_anew() {
+    fn a_certificate_is_made_anew_in_time_and_its_authority_never() {
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("a/b");
         let now = SystemTime::now();
@@ -107,10 +112,22 @@ mod tests {
         assert_ne!(third, second, "the machine has a new address");
 
         fs::write(directory.join("sarsen-ca.key"), "junk").unwrap();
-        ensure(&directory, &more, now + DAY * 380).unwrap();
-        let [other, fourth] = files(&directory);
-        assert_ne!(other, authority);
-        assert_ne!(fourth, third);
+        ensure(&directory, &more, now + DAY * 380).unwrap_err();
+        assert_eq!(files(&directory), [authority, third], "clients trust it");
+    }
+
+    #[test]
+    fn those_who_start_at_once_make_one_authority() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = || {
+            ensure(dir.path(), &names(), SystemTime::now()).unwrap();
+            files(dir.path())
+        };
+        std::thread::scope(|scope| {
+            let made = [(); 8].map(|()| scope.spawn(start));
+            let made = made.map(|thread| thread.join().unwrap());
+            assert!(made.iter().all(|one| *one == made[0]));
+        });
     }
 
     #[test]
