@@ -79,7 +79,13 @@ impl Renewer {
         let ordering = order(&self.config, &account, &self.challenges);
         let pem = timeout(ORDER_WITHIN, ordering).await;
         self.challenges.clear();
-        replace(&self.pair().certificate, pem??, Readers::Owner)?;
+        // The one that is there may be good for weeks, and no start gets past a bad one.
+        let (pem, offered) = (pem??, Pair::in_file(self.directory.join("offered.pem")));
+        replace(&offered.certificate, &pem, Readers::Owner)?;
+        let read = offered.read(None);
+        let _ = std::fs::remove_file(&offered.certificate);
+        read?;
+        replace(&self.pair().certificate, pem, Readers::Owner)?;
         renewed.notify_one();
         tracing::info!(domains = ?self.config.domains, "the ACME server issued a certificate");
         self.due_in().ok_or(Error::DueAtOnce)
