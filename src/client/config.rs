@@ -182,7 +182,8 @@ impl Config {
         let text = serde_json::to_vec_pretty(&self.document)
             .map_err(|_| Error::Unclear(path.display().to_string()))?;
         write_private(&new, &text)?;
-        fs::rename(&new, &path).map_err(Error::file(&path))?;
+        let renamed = fs::rename(&new, &path).and_then(|()| fs::File::open(directory)?.sync_all());
+        renamed.map_err(Error::file(&path))?;
         Ok(done)
     }
 }

@@ -52,15 +52,16 @@ async fn rotate(session: &Session, name: &str) -> Result<(), Error> {
     let mut keep = |alias: &Alias| config.change(|all| all.insert(name.to_owned(), alias.clone()));
     keep(&old)?;
     let new = old.next().unwrap_or_default();
-    if let Err(error) = ask(session, name, &old, &new).await {
-        if !error.may_pass() {
-            old.next_secret_key.clear();
-            keep(&old)?;
-            return Err(error);
-        }
-        return Err(Error::Usage(format!(
+    let done = ask(session, name, &old, &new).await;
+    let refused = done.map_err(|error| {
+        Error::Usage(format!(
             "{error}. Whether root has its new secret key is not known: give the command again, which knows both"
-        )));
+        ))
+    })?;
+    if let Some(error) = refused {
+        old.next_secret_key.clear();
+        keep(&old)?;
+        return Err(error);
     }
     keep(&new)?;
     let record = json!({ "alias": name, "accessKey": new.access_key, "secretKey": new.secret_key });
@@ -71,16 +72,24 @@ async fn rotate(session: &Session, name: &str) -> Result<(), Error> {
     session.say.tell(record, line)
 }
 
-/// Has root sign as `new` does.
-async fn ask(session: &Session, name: &str, old: &Alias, new: &Alias) -> Result<(), Error> {
+/// Has root sign as `new` does. Says why not, if it surely does not; fails if that is not known.
+async fn ask(
+    session: &Session,
+    name: &str,
+    old: &Alias,
+    new: &Alias,
+) -> Result<Option<Error>, Error> {
     let server = session.probe(name, old)?;
     let document = json!({ "secretKey": new.secret_key });
     let rotate = Admin::new(&server, Method::PUT, "rotate-root").secret(&document)?;
-    let done = rotate.done().await;
+    let Err(error) = rotate.done().await else {
+        return Ok(None);
+    };
     // It is refused a second time if only the first answer was lost.
-    match done.is_err() && counts(session, name, new).await? {
-        true => Ok(()),
-        false => done,
+    match counts(session, name, new).await? {
+        true => Ok(None),
+        false if error.may_pass() => Err(error),
+        false => Ok(Some(error)),
     }
 }
 
@@ -89,7 +98,10 @@ async fn counts(session: &Session, name: &str, alias: &Alias) -> Result<bool, Er
     let server = session.probe(name, alias)?;
     match server.ask(&Ask::service(Method::GET, "")).await {
         Ok(_) => Ok(true),
-        Err(error) if error.may_pass() => Err(error),
-        Err(_) => Ok(false),
+        // A proxy's refusal, or one for the clock, says nothing of them.
+        Err(error) if matches!(error.code(), "SignatureDoesNotMatch" | "InvalidAccessKeyId") => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
     }
 }
