@@ -41,7 +41,9 @@ impl Aws {
     async fn call(&self, action: &str, name: Name<'_>, body: Value) -> Result<Response, Error> {
         let response = self.send(action, body).await?;
         match exception(&response) {
-            "NotFound" | "ResourceNotFound" | "Disabled" | "KMSInvalidState" | "InvalidArn" => {
+            "NotFound" | "ResourceNotFound" | "Disabled" | "InvalidArn" => Err(name.missing()),
+            // Pending deletion or import. The same exception tells of a key store that is disconnected.
+            "KMSInvalidState" if response.message().to_lowercase().contains("pending") => {
                 Err(name.missing())
             }
             // The secret is scheduled for deletion.

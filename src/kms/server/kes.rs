@@ -15,7 +15,7 @@ impl Kes {
     async fn send(&self, name: Name<'_>, request: Request) -> Result<Response, Error> {
         let response = self.0.send(request).await?;
         match response.status {
-            404 if response.message().contains("key") => Err(name.missing()),
+            404 if response.message().contains("key does not exist") => Err(name.missing()),
             400 | 409 if response.message().contains("already exist") => Err(name.taken()),
             _ => Ok(response),
         }

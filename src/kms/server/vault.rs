@@ -153,7 +153,10 @@ fn lease(response: &Response) -> Duration {
     }
 }
 
-/// Whether the engine says that nothing is there. A missing engine comes with a message, and a proxy's page is no JSON.
+/// Whether the engine says that nothing is there. A missing engine comes with a message, and a proxy's page has none of Vault's fields.
 fn is_absent(response: &Response) -> bool {
-    response.status == 404 && response.message().is_empty() && response.body().starts_with('{')
+    let has = |field: &&str| response.body().contains(*field);
+    response.status == 404
+        && response.message().is_empty()
+        && ["\"errors\"", "\"request_id\""].iter().any(has)
 }
