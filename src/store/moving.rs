@@ -286,6 +286,12 @@ impl Crossing {
             if in_new.len() == in_old.len() {
                 old.keep(&in_old).await?;
             }
+            // Only an upload keeps the key here: no write that was cut off may show, and draw it away.
+            if in_old.is_empty() && !new.sure {
+                old.bar(old.born()).await?;
+                new.follow(old)?;
+                new.bar(new.born()).await?;
+            }
             new.follow(old)?;
             new.shut(&old.known(), None).await?;
             old.follow(new)?;

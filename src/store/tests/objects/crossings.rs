@@ -433,6 +433,33 @@ async fn a_copy_that_was_cut_off_does_not_show_after_its_slot_turned_back() {
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_put_that_was_cut_off_draws_no_key_away_from_its_upload() {
+    let (shore, homes) = (Shore::new(), all_in(1, Some(0)));
+    let wait = Duration::from_secs(30);
+    let (before, _) = mortal(&shore.old, 1, 0, &[2, 3]);
+    let _ = tokio::time::timeout(wait, create(&before, "k")).await;
+    drop(before);
+    // The begin stays hidden, and the put reaches two drives of the new home.
+    let left = Arc::new(AtomicUsize::new(2));
+    let sets = [(&shore.old, 0), (&shore.new, 1)];
+    let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
+    let writer = Store::new(deployment(), sets.into(), Arc::new(Nobody));
+    writer.set_homes(&homes);
+    grant(&writer, 2);
+    let _ = tokio::time::timeout(wait, try_put(&writer, "k", &put_of(3), b"cut")).await;
+    drop(writer);
+    let has = holders(&shore.new, Kind::Object).await;
+    assert_eq!(has.len(), 2);
+    let away = [has[0], &shore.old.twins[0]];
+    away.iter().for_each(|twin| twin.fail(Fault::Offline));
+    let id = create(&shore.store(3, &homes), "k").await.unwrap();
+    has[0].mend(Fault::Offline);
+    let store = shore.store(4, &homes);
+    let only = part(&store, "k", id, 1, b"x").await;
+    complete(&store, "k", id, vec![only]).await.unwrap();
+}
+
 /// The drives that have a row of this kind of the key `k`.
 async fn holders(rig: &Rig, kind: Kind) -> Vec<&Twin> {
     let mut holders = Vec::new();
