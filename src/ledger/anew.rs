@@ -17,7 +17,7 @@ use openraft::{BasicNode, CommittedLeaderId, LogId, Membership, RaftLogReader, V
 use types::Epoch;
 
 use crate::error::Error;
-use crate::mirror::{Mirror, Others};
+use crate::mirror::Mirror;
 use crate::raft::{LogStore, Machine, is_newcomer, open};
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
@@ -120,8 +120,7 @@ impl Remains {
     /// Reads it. Every entry of the log counts, whether or not this node heard that it is committed: a leader
     /// would commit it, too, and the last change that was acknowledged is mostly one of these.
     pub async fn read(drives: Vec<Arc<dyn Drive>>, secret: &ClusterSecret) -> Result<Self, Error> {
-        let (sealer, none) = (Sealer::new(secret), BTreeSet::new());
-        let (mirror, records) = Mirror::open(drives, &none, sealer, Others::None).await?;
+        let (mirror, records) = Mirror::open(drives, Sealer::new(secret)).await?;
         let (mut log, mut machine) = open(mirror, &records)?;
         let (last, _) = machine.applied_state().await.map_err(failed)?;
         let next = last.map_or(0, |last| last.index + 1);

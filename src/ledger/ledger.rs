@@ -19,7 +19,7 @@ use crate::answered::{Applied, Outcome};
 use crate::command::Command;
 use crate::detour::Detour;
 use crate::error::{Error, ProposeError};
-use crate::mirror::{Mirror, Others};
+use crate::mirror::{Found, Others};
 use crate::raft::{LogStore, Machine, TypeConfig, is_latecomer, is_newcomer, open};
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
@@ -101,7 +101,7 @@ impl LedgerConfig {
         }
     }
 
-    pub(crate) fn others(&self) -> Others {
+    fn others(&self) -> Others {
         match (self.nodes.len() <= 1, self.fewer) {
             (true, _) => Others::None,
             (false, false) => Others::Know,
@@ -155,10 +155,12 @@ impl Ledger {
     async fn begin(config: LedgerConfig) -> Result<Arc<Self>, Error> {
         let sealer = Sealer::new(&config.secret);
         let alone = config.nodes.len() <= 1;
-        let others = config.others();
-        wait_for_teachers(&config, &sealer).await?;
-        let (drives, added) = (config.drives, &config.added);
-        let (mut mirror, records) = Mirror::open(drives, added, sealer.clone(), others).await?;
+        let (drives, others) = (config.drives.clone(), config.others());
+        let copies = Found::read(drives, &config.added, sealer.clone(), others).await?;
+        if !is_newcomer(&copies.at_stake()) {
+            wait_for_teachers(&config).await;
+        }
+        let (mut mirror, records) = copies.open().await?;
         mirror.wait_for_drives(true);
         let (mut log, machine) = open(mirror, &records)?;
         let found = log.last();

@@ -155,15 +155,6 @@ impl Copies {
             || sound.count() >= drives.len() - drives.len() / 2
     }
 
-    /// Whether the records are of no use, and must be learned from other nodes.
-    fn are_void(&self, drives: &[Arc<dyn Drive>], others: Others) -> Result<bool, Error> {
-        match (self.is_sound(drives), others) {
-            (true, Others::None | Others::Know) => Ok(false),
-            (false, Others::None) => Err(Error::TooFewDrives),
-            (false, Others::Know) | (_, Others::KnowMore) => Ok(true),
-        }
-    }
-
     /// Removes every record.
     async fn forget(&mut self, drives: &[Arc<dyn Drive>]) -> Result<(), Error> {
         for (drive, scan) in drives.iter().zip(&mut self.scans) {
@@ -189,32 +180,65 @@ fn records_of(newest: &Newest) -> Records {
     records.filter(|(name, _)| name != OPENED).collect()
 }
 
-impl Mirror {
-    /// Reads every record. Copies that are stale or damaged on some drive are made good there.
-    ///
+/// What a node's drives hold, before anything is written.
+pub(crate) struct Found {
+    drives: Vec<Arc<dyn Drive>>,
+    added: Vec<Arc<dyn Drive>>,
+    sealer: Sealer,
+    copies: Copies,
+    /// Whether it is of no use, and must be learned from other nodes.
+    is_void: bool,
+}
+
+impl Found {
     /// With too few drives that hold what they ever took, a node that is alone cannot go on. One of several
     /// (`others`) can: it forgets the rest, and learns from them. Drives that are `added` hold nothing yet:
     /// they get copies, and have no say before.
-    pub(crate) async fn open(
+    pub(crate) async fn read(
         drives: Vec<Arc<dyn Drive>>,
         added: &BTreeSet<DriveId>,
         sealer: Sealer,
         others: Others,
-    ) -> Result<(Self, Records), Error> {
+    ) -> Result<Self, Error> {
         let is_added = |drive: &Arc<dyn Drive>| added.contains(&drive.identity().drive);
-        let (added, mut drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
-        let mut copies = Copies::read(&drives, &sealer).await?;
+        let (added, drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
+        let copies = Copies::read(&drives, &sealer).await?;
+        let is_void = match (copies.is_sound(&drives), others) {
+            (true, Others::None | Others::Know) => false,
+            (false, Others::None) => return Err(Error::TooFewDrives),
+            (false, Others::Know) | (_, Others::KnowMore) => true,
+        };
+        Ok(Self {
+            drives,
+            added,
+            sealer,
+            copies,
+            is_void,
+        })
+    }
+
+    /// The records that [`open`](Self::open) forgets.
+    pub(crate) fn at_stake(&self) -> Records {
+        match self.is_void {
+            true => records_of(&self.copies.newest),
+            false => Records::new(),
+        }
+    }
+
+    /// Copies that are stale or damaged on some drive are made good there.
+    pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
+        let (mut drives, mut copies) = (self.drives, self.copies);
         let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
         let sequence = sequences.max().unwrap_or(0) + AWAY_MAX;
-        if copies.are_void(&drives, others)? {
+        if self.is_void {
             tracing::warn!("too few drives know all of the ledger: this node learns it anew");
             copies.forget(&drives).await?;
         }
-        copies.scans.extend(scan_all(&added, PREFIX).await);
-        drives.extend(added);
-        let mirror = Self {
+        copies.scans.extend(scan_all(&self.added, PREFIX).await);
+        drives.extend(self.added);
+        let mirror = Mirror {
             drives,
-            sealer,
+            sealer: self.sealer,
             sequence,
             opened: sequence == AWAY_MAX,
             newest: copies.newest,
@@ -226,21 +250,16 @@ impl Mirror {
         let records = records_of(&mirror.newest);
         Ok((mirror, records))
     }
+}
 
-    /// The records that [`open`](Self::open) would forget. Writes nothing.
-    pub(crate) async fn at_stake(
-        drives: &[Arc<dyn Drive>],
-        added: &BTreeSet<DriveId>,
-        sealer: &Sealer,
-        others: Others,
-    ) -> Result<Records, Error> {
-        let mut drives = drives.to_vec();
-        drives.retain(|drive| !added.contains(&drive.identity().drive));
-        let copies = Copies::read(&drives, sealer).await?;
-        Ok(match copies.are_void(&drives, others)? {
-            true => records_of(&copies.newest),
-            false => Records::new(),
-        })
+impl Mirror {
+    /// Reads every record of a node that learns from nobody.
+    pub(crate) async fn open(
+        drives: Vec<Arc<dyn Drive>>,
+        sealer: Sealer,
+    ) -> Result<(Self, Records), Error> {
+        let found = Found::read(drives, &BTreeSet::new(), sealer, Others::None).await?;
+        found.open().await
     }
 
     /// Removes every record, readable or not, and begins with none.
@@ -251,7 +270,7 @@ impl Mirror {
         }
         let newest = BTreeMap::new();
         Copies { scans, newest }.forget(&drives).await?;
-        let (mirror, _) = Self::open(drives, &BTreeSet::new(), sealer, Others::None).await?;
+        let (mirror, _) = Self::open(drives, sealer).await?;
         Ok(mirror)
     }
 
@@ -400,7 +419,8 @@ mod tests {
         let open = async |others| {
             let drives = twins.iter().map(|twin| Arc::clone(twin) as _).collect();
             let (none, sealer) = (BTreeSet::new(), sealer.clone());
-            Mirror::open(drives, &none, sealer, others).await.unwrap()
+            let found = Found::read(drives, &none, sealer, others).await.unwrap();
+            found.open().await.unwrap()
         };
         let vote = |content: &str| {
             let (name, content) = ("vote".to_owned(), Some(content.into()));

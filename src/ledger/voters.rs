@@ -17,9 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::anew::{can_teach, meet};
 use crate::error::Error;
 use crate::ledger::{Ledger, LedgerConfig, NodeConfig};
-use crate::mirror::{Mirror, Others};
-use crate::raft::is_newcomer;
-use crate::seal::Sealer;
 use crate::wire::{Reply, Request};
 
 /// More voters make changes slower, and the ledger hardly safer. The other nodes learn.
@@ -39,20 +36,15 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 
 /// A node that is to forget its records keeps them until enough others are there that can teach it: if all forgot at once,
 /// nothing would be left.
-pub(crate) async fn wait_for_teachers(config: &LedgerConfig, sealer: &Sealer) -> Result<(), Error> {
-    let why = match config.others() {
-        Others::None => return Ok(()),
-        Others::Know => {
-            "too many of its drives are new. If it is so on most nodes, recover or restore the ledger"
-        }
-        Others::KnowMore => {
+pub(crate) async fn wait_for_teachers(config: &LedgerConfig) {
+    let why = match config.fewer {
+        true => {
             "a pool is left out. If it is so on most nodes, name it again; one that is empty leaves node by node"
         }
+        false => {
+            "too many of its drives are new. If it is so on most nodes, recover or restore the ledger"
+        }
     };
-    let at_stake = Mirror::at_stake(&config.drives, &config.added, sealer, config.others());
-    if is_newcomer(&at_stake.await?) {
-        return Ok(());
-    }
     let mut others: Vec<u64> = config.nodes.keys().copied().collect();
     others.retain(|node| *node != config.node);
     let mut warned = Instant::now();
@@ -63,7 +55,6 @@ pub(crate) async fn wait_for_teachers(config: &LedgerConfig, sealer: &Sealer) ->
         }
         sleep(MEET_PAUSE).await;
     }
-    Ok(())
 }
 
 /// Brings this node to the ledger, and others as long as it leads.

@@ -1,13 +1,10 @@
 //! Tests of log and state machine on drives in memory, whose power is cut after every call.
 
-use std::collections::BTreeSet;
-
 use drive::{Fault, Twin};
 use openraft::storage::RaftLogStorageExt;
 use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
 
 use super::*;
-use crate::mirror::Others;
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
 
@@ -36,9 +33,7 @@ impl Drives {
             .map(|twin| Arc::new(twin.clone()) as _)
             .collect();
         let sealer = Sealer::new(&ClusterSecret::from_bytes([7; 32]));
-        Mirror::open(drives, &BTreeSet::new(), sealer, Others::None)
-            .await
-            .unwrap()
+        Mirror::open(drives, sealer).await.unwrap()
     }
 
     async fn open(&self) -> (LogStore, Machine) {
