@@ -33,6 +33,9 @@ const AWAY_MAX: u64 = 1 << 28;
 
 /// The first record that is written after opening. Once a majority has it, the next opening counts on from above all that
 /// this one writes, even if that reaches one drive alone.
+///
+/// It holds the name of the records' *life*: a new one begins whenever a node has none, or too few. A drive that was away
+/// then keeps those of an earlier life, whose sequences say nothing beside the new ones.
 const OPENED: &str = "opened";
 
 /// A name and what a drive keeps under it.
@@ -98,6 +101,8 @@ pub(crate) struct Mirror {
     sequence: u64,
     /// Whether a majority knows from where the sequence counts.
     opened: bool,
+    /// See [`OPENED`].
+    life: Vec<u8>,
     /// All that is durable. Drives that are replaced get it from here, however many they are.
     newest: Newest,
     /// Whether a write waits for drives that are away.
@@ -116,7 +121,33 @@ pub(crate) type Records = BTreeMap<String, Vec<u8>>;
 struct Copies {
     /// All of each drive that answers.
     scans: Vec<Result<Vec<Stored>, drive::Error>>,
+    /// Of each drive, whether it may hold records of an earlier life.
+    earlier: Vec<bool>,
     newest: Newest,
+}
+
+fn key_of(name: &str) -> Bytes {
+    Bytes::from([PREFIX, name.as_bytes()].concat())
+}
+
+fn life_of(scan: &[Stored], sealer: &Sealer) -> Option<Vec<u8>> {
+    let key = key_of(OPENED);
+    let (_, record) = scan.iter().find(|(name, _)| *name == key)?;
+    Some(sealer.open(&key, record)?.1)
+}
+
+/// Which drives may be of an earlier life: the present one began on a majority. Where that leaves it open, all may be.
+fn earlier(lives: &[Option<Vec<u8>>]) -> Vec<bool> {
+    let mut possible: BTreeSet<&Vec<u8>> = lives.iter().flatten().collect();
+    if possible.len() > 1 {
+        let against = |life: &Vec<u8>| lives.iter().flatten().filter(|it| *it != life).count();
+        possible.retain(|life| 2 * against(life) < lives.len());
+    }
+    let is_earlier = |life: &Vec<u8>| possible.len() != 1 || !possible.contains(life);
+    lives
+        .iter()
+        .map(|life| life.as_ref().is_some_and(is_earlier))
+        .collect()
 }
 
 impl Copies {
@@ -129,7 +160,18 @@ impl Copies {
         }
         let mut newest = Newest::new();
         let (mut seen, mut opened) = (0, 0);
-        for (name, record) in scans.iter().flatten().flatten() {
+        let life = |scan: &Result<Vec<Stored>, _>| life_of(scan.as_ref().ok()?, sealer);
+        let earlier = earlier(&scans.iter().map(life).collect::<Vec<_>>());
+        // If it is open which life is the present one, these records only show that there is something to forget.
+        let is_open = scans
+            .iter()
+            .zip(&earlier)
+            .all(|(scan, earlier)| *earlier || life(scan).is_none());
+        let counted = scans
+            .iter()
+            .zip(&earlier)
+            .filter(|(_, earlier)| is_open || !**earlier);
+        for (name, record) in counted.flat_map(|(scan, _)| scan.iter().flatten()) {
             seen += 1;
             let Some((sequence, content)) = sealer.open(name, record) else {
                 continue;
@@ -142,17 +184,36 @@ impl Copies {
         if seen > 0 && opened == 0 {
             return Err(Error::WrongSecret);
         }
-        Ok(Self { scans, newest })
+        Ok(Self {
+            scans,
+            earlier,
+            newest,
+        })
     }
 
     /// Whether nothing can be missing. A drive that is being rebuilt may have held what it lacks now: of
     /// those that hold what they ever took, as many must answer as meet every majority.
     fn is_sound(&self, drives: &[Arc<dyn Drive>]) -> bool {
         let holds_all = |drive: &Arc<dyn Drive>| drive.status() != Status::Joining;
-        let replies = drives.iter().zip(&self.scans);
-        let sound = replies.filter(|(drive, scan)| scan.is_ok() && holds_all(drive));
+        let replies = drives.iter().zip(&self.scans).zip(&self.earlier);
+        let sound = replies
+            .filter(|((drive, scan), earlier)| scan.is_ok() && holds_all(drive) && !**earlier);
         self.scans.iter().flatten().all(Vec::is_empty)
             || sound.count() >= drives.len() - drives.len() / 2
+    }
+
+    /// No earlier one began on these drives at this sequence.
+    fn new_life(&self, drives: &[Arc<dyn Drive>], sequence: u64) -> Vec<u8> {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&sequence.to_be_bytes());
+        for (drive, _) in drives
+            .iter()
+            .zip(&self.scans)
+            .filter(|(_, scan)| scan.is_ok())
+        {
+            hasher.update(&drive.identity().drive.to_bytes());
+        }
+        hasher.finalize().as_bytes().to_vec()
     }
 
     /// Removes every record.
@@ -230,6 +291,11 @@ impl Found {
         let (mut drives, mut copies) = (self.drives, self.copies);
         let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
         let sequence = sequences.max().unwrap_or(0) + AWAY_MAX;
+        // The drives of a pool that is left out may be named again, and be most of all: no new life could tell them apart.
+        let life = match copies.newest.get(&key_of(OPENED)) {
+            Some((_, life)) if copies.is_sound(&drives) => life.clone(),
+            Some(_) | None => copies.new_life(&drives, sequence),
+        };
         if self.is_void {
             tracing::warn!("too few drives know all of the ledger: this node learns it anew");
             copies.forget(&drives).await?;
@@ -241,6 +307,7 @@ impl Found {
             sealer: self.sealer,
             sequence,
             opened: sequence == AWAY_MAX,
+            life,
             newest: copies.newest,
             patient: false,
             lacks_drives: Arc::default(),
@@ -268,8 +335,13 @@ impl Mirror {
         if scans.iter().filter(|scan| scan.is_ok()).count() <= drives.len() / 2 {
             return Err(Error::TooFewDrives);
         }
-        let newest = BTreeMap::new();
-        Copies { scans, newest }.forget(&drives).await?;
+        let (earlier, newest) = (Vec::new(), BTreeMap::new());
+        let mut copies = Copies {
+            scans,
+            earlier,
+            newest,
+        };
+        copies.forget(&drives).await?;
         let (mirror, _) = Self::open(drives, sealer).await?;
         Ok(mirror)
     }
@@ -301,9 +373,14 @@ impl Mirror {
         let mut whole = Vec::new();
         for (drive, scan) in self.drives.iter().zip(scans) {
             let Ok(scan) = scan else { continue };
-            let copies: BTreeMap<&Bytes, &Bytes> =
+            let mut copies: BTreeMap<&Bytes, &Bytes> =
                 scan.iter().map(|(name, copy)| (name, copy)).collect();
             let mut writes = Vec::new();
+            if life_of(scan, &self.sealer).is_some_and(|life| life != self.life) {
+                let names = std::mem::take(&mut copies).into_keys().cloned();
+                let gone = names.filter(|name| !self.newest.contains_key(name));
+                writes.extend(gone.map(|key| MetaWrite { key, value: None }));
+            }
             for (name, (sequence, content)) in &self.newest {
                 let copy = copies
                     .get(name)
@@ -330,19 +407,22 @@ impl Mirror {
 
     /// Writes records, all or nothing on each drive. Durable on a majority on return.
     pub(crate) async fn write(&mut self, changes: &[Change]) -> Result<(), Error> {
+        let (name, content) = (OPENED.to_owned(), Some(self.life.clone()));
+        let opened = Change { name, content };
         if !self.opened {
-            let (name, content) = (OPENED.to_owned(), Some(Vec::new()));
-            self.write_once(&[Change { name, content }]).await?;
+            self.write_once(&[&opened]).await?;
             self.opened = true;
         }
-        self.write_once(changes).await
+        let is_first = !self.newest.contains_key(&key_of(OPENED));
+        let changes: Vec<&Change> = changes.iter().chain(is_first.then_some(&opened)).collect();
+        self.write_once(&changes).await
     }
 
-    async fn write_once(&mut self, changes: &[Change]) -> Result<(), Error> {
+    async fn write_once(&mut self, changes: &[&Change]) -> Result<(), Error> {
         self.sequence += 1;
         let mut writes = Vec::with_capacity(changes.len());
         for change in changes {
-            let key = Bytes::from([PREFIX, change.name.as_bytes()].concat());
+            let key = key_of(&change.name);
             let seal = |content: &Vec<u8>| self.sealer.seal(&key, self.sequence, content);
             let value = change.content.as_ref().map(seal).transpose()?;
             let value = value.map(Bytes::from);
@@ -447,5 +527,52 @@ mod tests {
             records.is_empty(),
             "drives that are gone may know a newer one"
         );
+    }
+
+    /// Fails if the higher sequences of an earlier life win, or if what only that one had comes back.
+    #[tokio::test]
+    async fn a_drive_that_was_away_while_all_others_were_replaced_brings_nothing_back() {
+        let sealer = Sealer::new(&ClusterSecret::make().unwrap());
+        let open = async |twins: &[Twin]| {
+            let drives = twins.iter().map(|twin| Arc::new(twin.clone()) as _);
+            Mirror::open(drives.collect(), sealer.clone())
+                .await
+                .unwrap()
+        };
+        let change = |name: &str, content: &str| Change {
+            name: name.to_owned(),
+            content: Some(content.into()),
+        };
+        let mut twins = [0, 1, 2].map(|place| Twin::at(0, place));
+        for _ in 0..3 {
+            let old = [change("vote", "old"), change("committed", "old")];
+            open(&twins).await.0.write(&old).await.unwrap();
+        }
+        twins[2].fail(Fault::Offline);
+        (twins[0], twins[1]) = (Twin::at(1, 0), Twin::at(1, 1));
+        let new = [change("vote", "new")];
+        open(&twins).await.0.write(&new).await.unwrap();
+        twins[2].mend(Fault::Offline);
+        let wanted = Records::from([("vote".to_owned(), b"new".to_vec())]);
+        assert_eq!(open(&twins).await.1, wanted);
+        twins[0].fail(Fault::Offline);
+        assert_eq!(open(&twins).await.1, wanted, "it was made good");
+    }
+
+    #[tokio::test]
+    async fn a_pool_that_is_named_again_does_not_outvote_the_rest() {
+        let sealer = Sealer::new(&ClusterSecret::make().unwrap());
+        let twins = [0, 1, 2, 3, 4, 5].map(|place| Twin::at(0, place));
+        let mut seen = Vec::new();
+        for (count, others) in [(6, Others::Know), (2, Others::KnowMore), (6, Others::Know)] {
+            let drives = twins[..count].iter().map(|it| Arc::new(it.clone()) as _);
+            let none = BTreeSet::new();
+            let found = Found::read(drives.collect(), &none, sealer.clone(), others).await;
+            let (mut mirror, records) = found.unwrap().open().await.unwrap();
+            seen.push(records.get("vote").cloned());
+            let (name, content) = ("vote".to_owned(), Some(count.to_string().into()));
+            mirror.write(&[Change { name, content }]).await.unwrap();
+        }
+        assert_eq!(seen, [None, None, Some(b"2".to_vec())]);
     }
 }
