@@ -166,6 +166,10 @@ def how_a_request_is_signed_can_be_asked_for(server):
         equal(signed[0], status, f"signed {minutes} minutes ago")
     put(s3, bucket, {**allow("s3:PutObject", f"{bucket}/*", Condition={"Null": {"s3:x-amz-server-side-encryption": "true"}}), "Effect": "Deny"})
     refused("AccessDenied", user.put_object, **read, Body=b"x")
+    equal(server.signed("PUT", f"/{bucket}/k", headers={"x-amz-server-side-encryption": ""}, user=name, secret=SECRET)[0], 403, "an empty wish")
+    put(s3, bucket, {**allow("s3:PutObject", f"{bucket}/*", Condition={"Null": {"s3:if-none-match": "true"}}), "Effect": "Deny"})
+    refused("AccessDenied", user.put_object, **read, Body=b"x", IfNoneMatch='"another"')
+    user.put_object(Bucket=bucket, Key="new", Body=b"x", IfNoneMatch="*")
 
 
 @check

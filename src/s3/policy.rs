@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use access::{Asker, Caller};
 use auth::{Action, Context, HEADERS, Identity, Permit, Policy, Resource, Say, Verified};
 use http::StatusCode;
+use http::header::{HeaderName, IF_NONE_MATCH};
 use http::request::Parts;
 use ledger::{Command, State};
 use s3wire::{
@@ -210,15 +211,24 @@ pub(crate) fn context(
         Ok(query) => with_hoisted(&head.headers, query),
         Err(_) => Cow::Borrowed(&head.headers),
     };
+    // One that is empty asks for nothing.
+    let said = |name: &HeaderName| {
+        headers
+            .get(name)
+            .filter(|value| !value.as_bytes().trim_ascii().is_empty())
+    };
+    let is_read = matches!(op, Op::GetObject(_) | Op::HeadObject(_));
     for name in headers.keys() {
         if HEADERS.contains(&name.as_str())
-            && let Some(value) = headers.get(name)
+            && let Some(value) = said(name)
+            // Policies take it for "no overwrite", as AWS knows no other for writes.
+            && (name != IF_NONE_MATCH || value == "*" || is_read)
         {
             let value = String::from_utf8_lossy(value.as_bytes());
             context.set(&format!("s3:{name}"), value);
         }
     }
-    if let Some(key) = headers.get(KEY_ID) {
+    if let Some(key) = said(&KEY_ID) {
         // Both ways of writing mean the same key.
         let key = String::from_utf8_lossy(key.as_bytes());
         let name = key_name(key.trim());
