@@ -32,11 +32,10 @@ pub(crate) async fn read(
     verified: Option<&mut Verified>,
     arrival: Arrival,
 ) -> Result<TagSet, S3Error> {
-    let len = headers.decoded_length.or(headers.content_length);
-    if len.is_some_and(|len| len > TAGS_LEN_MAX) {
+    let body = RequestBody::new(incoming, headers, verified, arrival, Properties::default())?;
+    if body.size() > TAGS_LEN_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
-    let body = RequestBody::new(incoming, headers, verified, arrival, Properties::default())?;
     s3wire::parse_tagging(&body.document().await?, Tagged::Object)
 }
 
