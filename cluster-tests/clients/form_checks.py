@@ -51,6 +51,7 @@ def forms_are_refused_unless_their_policy_and_their_signer_allow(server):
             ("AccessDenied", post(form | {"fields": {"key": "k"}})),
             ("NoSuchBucket", post(signed(s3, "no-such-bucket", "k"))),
             ("BadDigest", post(signed(s3, bucket, "k", {"x-amz-checksum-crc32": "AAAAAA=="}))),
+            ("BadDigest", post(signed(s3, bucket, "k", {"Content-MD5": "A" * 22 + "=="}))),
         ]:
             equal(got, want, f"{version} {answer.data}")
     equal(post(signed(s3, bucket, "k"), bytes(17 * MIB), [("submit", "Upload")])[0], "MalformedPOSTRequest", "more behind a large file")

@@ -22,11 +22,12 @@ const FILE_NAMES_MAX: usize = 8;
 /// RFC 2046, section 5.1.1.
 const BOUNDARY_LEN_MAX: usize = 70;
 /// What the fields begin with that stand for headers of `PutObject`.
-const HEADERS: [&str; 12] = [
+const HEADERS: [&str; 13] = [
     "cache-control",
     "content-disposition",
     "content-encoding",
     "content-language",
+    "content-md5",
     "content-type",
     "expires",
     "x-amz-checksum-",
