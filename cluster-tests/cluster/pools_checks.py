@@ -217,6 +217,26 @@ def more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
 
 @check
 @needs(3)
+def new_drives_of_two_pools_are_missing_at_no_second_start(plan):
+    """The first one formats them, and is killed while it waits for the ledger."""
+    with Pools(3, (2, 2)) as pools:
+        nodes, bucket = pools.nodes, pools.nodes[0].bucket()
+        stored = fill(patient(nodes[1]), bucket, 30)
+        new, away, _ = nodes
+        new.kill()
+        away.kill()
+        for drive in new.home.glob("pool*/*"):
+            empty(drive)
+        new.spawn()
+        says(new, "waiting for a majority")
+        new.kill()
+        away.spawn()
+        new.start()
+        same(patient(new), bucket, stored, "through the new node")
+
+
+@check
+@needs(3)
 def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
     """Each would learn it from the others, who are about to do the same."""
     with Pools(3, (2, 2)) as pools:

@@ -403,7 +403,8 @@ impl Looked {
         let begun = local.iter().filter(|drive| begun(drive));
         let begun: BTreeSet<u16> = begun.map(|drive| drive.identity().pool).collect();
         let drives = local.iter().map(|drive| drive.identity());
-        let drives = drives.filter(|drive| !begun.contains(&drive.pool));
+        // If it was the node's first start, there is nothing that they were added to.
+        let drives = drives.filter(|drive| !begun.is_empty() && !begun.contains(&drive.pool));
         formed.added = drives.map(|drive| drive.drive).collect();
         Ok(())
     }
