@@ -263,6 +263,18 @@ async fn found(
         place = Place::new(config, gate.here, layout);
         looked = look_at(&place).await?;
     }
+    if own.is_none() && place.layout.changes > 0 {
+        // The drives are formatted under these numbers, and the next start asks nobody.
+        let (blanks, layout) = (looked.blanks(), place.layout.text());
+        let note = move || {
+            blanks
+                .iter()
+                .for_each(|path| growth::note_at(path, &layout))
+        };
+        spawn_blocking(note)
+            .await
+            .map_err(|_| FormError::Interrupted)?;
+    }
     let formed = form(looked, &founding).await?;
     founding.layout = place.layout.text();
     founder.settle(founding);

@@ -5,6 +5,7 @@
 //! slot is at home there, so whoever does not know it misses nothing (decision 0012).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -144,11 +145,14 @@ fn compare(
 fn note(formed: &Formed, layout: &str) {
     for drive in formed.own().filter(|seat| online(seat)) {
         let (path, layout) = (drive.path().to_owned(), layout.to_owned());
-        spawn_blocking(move || {
-            if let Err(error) = Note::Layout.write(&path, layout.as_bytes()) {
-                tracing::warn!(path = %path.display(), %error, "the numbers of nodes are not noted");
-            }
-        });
+        spawn_blocking(move || note_at(&path, &layout));
+    }
+}
+
+/// The same for one directory. Blocks.
+pub(crate) fn note_at(path: &Path, layout: &str) {
+    if let Err(error) = Note::Layout.write(path, layout.as_bytes()) {
+        tracing::warn!(path = %path.display(), %error, "the numbers of nodes are not noted");
     }
 }
 
