@@ -256,6 +256,22 @@ def blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
 
 
 @check
+@needs(4)
+def blank_nodes_found_nothing_beside_one_with_other_arguments(plan):
+    with plan.lab() as lab:
+        old, *blank = lab.start().nodes
+        for node in blank:
+            node.kill()
+            node.wipe()
+            node.arguments = [url.replace(blank[-1].address, f"localhost:{blank[-1].port}") for url in node.arguments]
+        for node in blank:
+            node.spawn()
+        for node in blank:
+            says(node, f"{old} has drives of deployment .* no other is founded")
+        equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+
+
+@check
 @needs(3)
 def two_deployments_with_one_secret_keep_apart(plan):
     """Most nodes come up without their mounts while the last one is off, and found another."""

@@ -122,7 +122,13 @@ impl Founder {
     }
 
     fn greeting(&self) -> Greeting {
+        let deployment = match &self.state.lock().0 {
+            Standing::Founded(founding) => Some(founding.deployment()),
+            Standing::Belongs(deployment) => Some(*deployment),
+            Standing::Votes(_) => None,
+        };
         Greeting {
+            deployment: deployment.map(DeploymentId::to_bytes),
             from: self.me.as_u64(),
             drives: self.drives.clone(),
             clock_ms: clock_ms(),
@@ -143,8 +149,7 @@ impl Founder {
 
     fn reply(&self, letter: Letter) -> Answer {
         let mut own = self.greeting();
-        let votes = matches!(self.state.lock().0, Standing::Votes(_));
-        if !votes && own.shares_pools(&letter.greeting) {
+        if own.deployment.is_some() && own.shares_pools(&letter.greeting) {
             own.drives.clone_from(&letter.greeting.drives);
         }
         if let Some(why) = own.difference(&letter.greeting) {
@@ -218,7 +223,7 @@ impl Founder {
             if patience.is_over() {
                 for (node, deployment) in &belonging {
                     tracing::error!(
-                        "node {node} has drives of deployment {deployment} without its secret: no other is founded while it runs"
+                        "node {node} has drives of deployment {deployment}, and cannot take this one in: no other is founded while it runs"
                     );
                 }
                 let answer = |node: &NodeId| *node == self.me || heard.answered.contains(node);
@@ -318,7 +323,9 @@ impl Founder {
                     let why = own.difference(&other).unwrap_or_default();
                     tracing::error!("node {node} {why}");
                     differences.extend(other.difference(&own));
-                    None
+                    other
+                        .deployment
+                        .and_then(|it| hear(node, Answer::Belongs(it)))
                 }
                 answer => hear(node, answer),
             };

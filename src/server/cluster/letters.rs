@@ -49,6 +49,8 @@ pub(crate) struct Greeting {
     pub(crate) drives: Vec<String>,
     /// Its clock.
     pub(crate) clock_ms: u64,
+    /// The deployment of its drives, if they have one.
+    pub(crate) deployment: Option<[u8; 16]>,
 }
 
 impl Greeting {
@@ -191,6 +193,7 @@ mod tests {
 
     fn greeting(drives: &str, minutes: u64) -> Greeting {
         Greeting {
+            deployment: None,
             from: 1,
             drives: drives.split(' ').map(str::to_owned).collect(),
             clock_ms: minutes * 60_000,
