@@ -50,7 +50,8 @@ impl Store {
             let (set, _) = self.sets_of(location)?;
             return look(set).await;
         }
-        for _ in 0..LOOKS_MAX {
+        let mut raised = Vec::new();
+        for _ in 0..2 * LOOKS_MAX {
             let map = self.pools.map();
             let (old, new) = self.sets_of(location)?;
             let (mut fences, mut absent) = (Vec::new(), MOVES);
@@ -64,9 +65,12 @@ impl Store {
                 };
                 fences.push((set, fence));
             }
+            // Until its fences are raised, a slot that turned back may have a mover who goes the other way, between the two looks.
+            let these: Vec<Fence> = fences.iter().map(|(_, fence)| *fence).collect();
+            let is_one_way = new.is_none() || these == raised;
             match self.confirm_all(&fences).await {
-                Ok(()) if self.pools.is_still(&map) => return Err(absent),
-                Ok(()) => {}
+                Ok(()) if is_one_way && self.pools.is_still(&map) => return Err(absent),
+                Ok(()) => raised = these,
                 Err(FENCED) => drop(self.holders.catch_up().await),
                 Err(error) => return Err(error),
             }

@@ -43,7 +43,7 @@ const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
 const WORLDS_MAX: u64 = 10_000;
 /// `docs/soak.md` says what each of them found.
-const ONCE_WRONG: [u64; 13] = [
+const ONCE_WRONG: [u64; 14] = [
     134_154_788_678_073,
     3_746_309_295_346,
     23_418_312_994_780,
@@ -57,6 +57,7 @@ const ONCE_WRONG: [u64; 13] = [
     920_000_063_982,
     246_397_366_800_041,
     246_397_366_807_350,
+    930_000_001_092,
 ];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
