@@ -49,6 +49,7 @@ def tags_are_refused_exactly(server):
         refused(code, s3.put_object_tagging, Bucket=bucket, Key="k", Tagging=tag_set(pairs))
     twice = {"TagSet": [{"Key": "a", "Value": "1"}, {"Key": "a", "Value": "2"}]}
     refused("InvalidTag", s3.put_object_tagging, Bucket=bucket, Key="k", Tagging=twice)
+    refused("InvalidArgument", s3.put_object, Bucket=bucket, Key="k", Body=b"y", Tagging="a=%zz")
     answer = server.signed("PUT", f"/{bucket}/k", bytes(100_000), {"x-amz-decoded-content-length": "1"}, "tagging")
     equal(b"EntityTooLarge" in answer[2], True, f"long tags that are said to be short: {answer}")
     for call, named in ((s3.get_object_tagging, {}), (s3.delete_object_tagging, {}),
