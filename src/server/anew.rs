@@ -166,7 +166,7 @@ impl Stopped {
         remains.judge(self.me, &self.meet().await)?;
         let state = State::clone(&remains.state());
         let buckets = state.buckets.len();
-        let generation = self.begin(remains, state).await?;
+        let generation = self.begin(Ok(remains), state).await?;
         Ok(format!(
             "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n\
              Lost is what other nodes took and this one did not hear of: the last buckets made or deleted, settings, \
@@ -179,14 +179,8 @@ impl Stopped {
         if let Some((node, _)) = self.meet().await.first_key_value() {
             return Err(AnewError::Runs(*node));
         }
-        let remains = match Remains::read(self.formed.drives(), &self.formed.secret).await {
-            Ok(remains) => remains,
-            Err(error) => {
-                tracing::error!(%error, "what this node holds of the ledger is given up");
-                Remains::clear(self.formed.drives(), &self.formed.secret).await?
-            }
-        };
-        let known = remains.state();
+        let remains = Remains::read(self.formed.drives(), &self.formed.secret).await;
+        let known = remains.as_ref().map(Remains::state).unwrap_or_default();
         let since = match known.deployment == backup.deployment {
             true => "Buckets made since are kept, as far as this node knows them.",
             false => {
@@ -208,11 +202,23 @@ impl Stopped {
     }
 
     /// Drives of pools that are left out have no part in the new ledger: the next start must not wait to hear what they know.
-    async fn begin(&self, remains: Remains, state: State) -> Result<u16, AnewError> {
+    async fn begin(
+        &self,
+        remains: Result<Remains, ledger::Error>,
+        state: State,
+    ) -> Result<u16, AnewError> {
         let has_fewer = has_fewer_pools(&self.formed).await;
         if has_fewer {
             check_pools(&state, &self.formed)?;
         }
+        // Only now that nothing speaks against it: what cannot be read today may be with one more drive.
+        let remains = match remains {
+            Ok(remains) => remains,
+            Err(error) => {
+                tracing::error!(%error, "what this node holds of the ledger is given up");
+                Remains::clear(self.formed.drives(), &self.formed.secret).await?
+            }
+        };
         let generation = remains.begin(self.me, state, self.used()).await?;
         if has_fewer {
             let noted = remember_pools(&self.formed).await;
@@ -243,6 +249,8 @@ mod tests {
     use std::collections::BTreeMap;
     use std::ffi::OsString;
 
+    use bytes::Bytes;
+    use drive::MetaWrite;
     use types::NodeId;
 
     use super::*;
@@ -294,5 +302,38 @@ mod tests {
             node.stop().await;
         }
         assert!(generations.is_sorted_by(|one, next| one < next));
+    }
+
+    /// Fails if what cannot be read is removed before the command is refused.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backup_that_is_refused_for_a_missing_pool_changes_nothing() {
+        let home = tempfile::tempdir().unwrap();
+        let node = Node::start(home.path()).await;
+        let mut backup = State::clone(&node.ledger.view());
+        node.stop().await;
+        let seat = backup.seats[&(0, 0, 0)].clone();
+        backup.seats.insert((1, 0, 0), seat);
+        let stopped = stopped(home.path()).await;
+        let (drives, ledger) = (stopped.formed.drives(), Bytes::from_static(b"raft/"));
+        let write = |key, value: &'static [u8]| MetaWrite {
+            key,
+            value: Some(Bytes::from_static(value)),
+        };
+        for drive in &drives {
+            let records = drive.meta_scan(ledger.clone()).await.unwrap().into_iter();
+            let mut writes: Vec<_> = records.map(|(key, _)| write(key, &[7; 99])).collect();
+            writes.push(write(Bytes::from_static(b"pools"), &[0, 0, 0, 1]));
+            drive.meta_write(writes).await.unwrap();
+        }
+        let before = drives[0].meta_scan(ledger.clone()).await.unwrap();
+        let read = Remains::read(drives.clone(), &stopped.formed.secret).await;
+        assert!(read.is_err());
+        let refused = stopped.restore(backup).await.unwrap_err();
+        assert!(
+            matches!(refused, AnewError::Intent(IntentError::LeftOut(1))),
+            "{refused}"
+        );
+        assert_eq!(drives[0].meta_scan(ledger).await.unwrap(), before);
+        stopped.close().await;
     }
 }
