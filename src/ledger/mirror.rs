@@ -161,12 +161,13 @@ impl Copies {
         let mut newest = Newest::new();
         let (mut seen, mut opened) = (0, 0);
         let life = |scan: &Result<Vec<Stored>, _>| life_of(scan.as_ref().ok()?, sealer);
-        let earlier = earlier(&scans.iter().map(life).collect::<Vec<_>>());
+        let lives: Vec<_> = scans.iter().map(life).collect();
+        let earlier = earlier(&lives);
         // If it is open which life is the present one, these records only show that there is something to forget.
-        let is_open = scans
+        let is_open = lives
             .iter()
             .zip(&earlier)
-            .all(|(scan, earlier)| *earlier || life(scan).is_none());
+            .all(|(life, earlier)| *earlier || life.is_none());
         let counted = scans
             .iter()
             .zip(&earlier)
