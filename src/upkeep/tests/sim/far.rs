@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use types::{DataId, DriveId, Head, Order};
 
+use crate::handles::{Handle, OpenStage};
 use crate::mutants::{self, Mutant};
 use crate::net::{Lost, Net, Process, Sending, Traffic};
 use crate::world::Plan;
@@ -176,6 +177,30 @@ impl Far {
                 votes: *status != Status::Joining,
             }),
         }
+    }
+
+    /// Notes that this process has something open on the drive.
+    fn open(&self, what: &str) -> Handle {
+        let what = format!("{what} on drive {} of set {}", self.bay.place, self.bay.set);
+        self.net.handles.open(self.me, what)
+    }
+
+    /// Begins a shard file.
+    fn begin(&self, data: DataId, register: Arc<Register>) -> Reply<Box<dyn Stage>> {
+        if self.is_near() {
+            return self.near(|twin| twin.stage(data, register));
+        }
+        let stage = FarStage {
+            far: self.clone(),
+            data,
+            register,
+            frames: Vec::new(),
+        };
+        let begun = self.ask(false, |_| Box::pin(ready(Ok(()))));
+        Box::pin(async move {
+            begun.await?;
+            Ok(Box::new(stage) as Box<dyn Stage>)
+        })
     }
 
     /// Asks a drive at hand, which does it at once.
@@ -368,28 +393,25 @@ impl Drive for Far {
     }
 
     fn stage(&self, data: DataId, register: Arc<Register>) -> Reply<Box<dyn Stage>> {
-        if self.is_near() {
-            return self.near(|twin| twin.stage(data, register));
-        }
-        let stage = FarStage {
-            far: self.clone(),
-            data,
-            register,
-            frames: Vec::new(),
-        };
-        let begun = self.ask(false, |_| Box::pin(ready(Ok(()))));
+        let handle = self.open(&format!("a stage of {data}"));
+        let begun = self.begin(data, register);
         Box::pin(async move {
-            begun.await?;
+            let stage = OpenStage {
+                stage: begun.await?,
+                _handle: handle,
+            };
             Ok(Box::new(stage) as Box<dyn Stage>)
         })
     }
 
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        let handle = self.open(&format!("a reader of {files:?}"));
         let reader = self.bay.twin().read_shards(files);
         Box::new(FarReader {
             far: self.clone(),
             host: self.net.process(self.bay.node),
             reader: reader.into(),
+            _handle: handle,
         })
     }
 
@@ -469,6 +491,7 @@ struct FarReader {
     far: Far,
     host: Option<Process>,
     reader: Arc<dyn ShardReader>,
+    _handle: Handle,
 }
 
 impl ShardReader for FarReader {

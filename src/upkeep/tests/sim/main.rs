@@ -8,6 +8,7 @@ mod chance;
 mod clients;
 mod entropy;
 mod far;
+mod handles;
 mod intent;
 #[path = "../../../store/tests/objects/linear.rs"]
 mod linear;

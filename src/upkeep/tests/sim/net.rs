@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use types::{Head, Order, VersionId};
 
 use crate::chance::Chance;
+use crate::handles::Handles;
 
 /// Whatever is asked of a process is answered sooner.
 const WORK_MAX: Duration = Duration::from_secs(240);
@@ -84,6 +85,8 @@ pub(crate) struct Net {
     orders: Mutex<(Orders, Duration)>,
     /// Every record of the ledger that came to a drive, by its nonce.
     records: Mutex<HashMap<Bytes, Bytes>>,
+    /// The stages and readers of all processes.
+    pub(crate) handles: Handles,
 }
 
 impl Net {
@@ -106,6 +109,7 @@ impl Net {
             alarm: Mutex::default(),
             orders: Mutex::default(),
             records: Mutex::default(),
+            handles: Handles::default(),
         })
     }
 

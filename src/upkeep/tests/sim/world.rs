@@ -21,7 +21,7 @@ use crate::mutants::Mutant;
 use crate::nemesis::{Troubles, doubt, tidy, trouble};
 use crate::net::Net;
 use crate::node::{Node, Rooms, seat_of};
-use crate::{intent, oracles};
+use crate::{handles, intent, oracles};
 
 /// No world takes so long, unless something waits for ever.
 const AGE_MAX: Duration = Duration::from_secs(3_600);
@@ -377,5 +377,6 @@ async fn course(world: &Arc<World>) -> Result<(), String> {
     let tasks = oracles::tasks();
     oracles::settle_the_question(world, history).await?;
     history.judge()?;
-    oracles::at_rest(world, Some(tasks)).await
+    oracles::at_rest(world, Some(tasks)).await?;
+    handles::all_closed(&world.net).await
 }
