@@ -43,6 +43,8 @@ const WORLDS: u64 = 500;
 const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
 const WORLDS_MAX: u64 = 10_000;
+/// Bytes of the heap that may outlast a world: what a process or a thread makes once.
+const LEFT_MAX: i64 = 16 << 10;
 /// `docs/soak.md` says what each of them found.
 const ONCE_WRONG: [u64; 14] = [
     134_154_788_678_073,
@@ -90,14 +92,27 @@ fn one_world() {
     // A thread that has drawn nothing yet.
     let played = thread::spawn(move || {
         entropy::seed(seed);
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build();
-        let runtime = runtime.unwrap();
-        let outcome = runtime.block_on(run(plan));
-        eprintln!("{}", outcome.as_ref().unwrap_or_else(|wrong| wrong));
-        process::exit(i32::from(outcome.is_err()));
+        let mut trace = String::new();
+        let heap = allocation_counter::measure(|| {
+            let runtime = Builder::new_current_thread()
+                .enable_time()
+                .start_paused(true)
+                .build();
+            let runtime = runtime.unwrap();
+            trace = runtime.block_on(run(plan)).unwrap_or_else(|wrong| {
+                eprintln!("{wrong}");
+                process::exit(1)
+            });
+            drop(runtime);
+            // Forgets those that it has seen.
+            seal::watch_pairs();
+        });
+        let (bytes, blocks) = (heap.bytes_current, heap.count_current);
+        // Who listens to the rooms keeps buffers.
+        let leaks = bytes > LEFT_MAX && asked("SARSEN_SIM_SAY").is_none();
+        let verdict = if leaks { "memory leaks: " } else { "" };
+        eprintln!("{verdict}{bytes} bytes in {blocks} blocks are left after {trace}");
+        process::exit(i32::from(leaks));
     });
     played.join().unwrap()
 }

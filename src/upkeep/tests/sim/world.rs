@@ -318,7 +318,10 @@ pub(crate) async fn run(plan: Plan) -> Result<String, String> {
     oracles::say_holdings(&world);
     world.net.alarmed()?;
     ended.map_err(|_| "it never ends")??;
-    Ok(world.net.trace())
+    let trace = world.net.trace();
+    // The world and its nodes hold each other.
+    (0..world.plan.nodes).for_each(|node| world.kill(node));
+    Ok(trace)
 }
 
 async fn course(world: &Arc<World>) -> Result<(), String> {
