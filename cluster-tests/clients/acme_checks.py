@@ -1,5 +1,6 @@
 """Certificates from Pebble, the ACME server that Let's Encrypt makes for tests. It validates every challenge."""
 
+import http.client
 import json
 import os
 import signal
@@ -7,11 +8,13 @@ import socket
 import ssl
 import subprocess
 from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler
 
 import urllib3
 from authority import certify
 from certs_checks import EXPIRY, expiry, verified
 from harness import Server, check, equal, free_port, soon
+from key_protocols import StandIn
 from tls_checks import TlsServer
 
 EAB_KEY = "a-key_of" * 8
@@ -129,3 +132,52 @@ def acme_by_http_backs_off_and_keeps_account_and_certificate():
         equal(verified(server.start(), "s3.test", cadata=server.root), last, "the certificate, with Pebble gone")
         server.stop()
         fails(3)
+
+
+class Spoiling(BaseHTTPRequestHandler):
+    """Passes requests on to Pebble, whose links name the host that was asked. Hands out `forced` for a certificate."""
+
+    def relay(self):
+        way, payload = self.server, self.rfile.read(int(self.headers.get("content-length", 0)))
+        pebble = http.client.HTTPSConnection("127.0.0.1", way.to, timeout=30, context=way.trust)
+        pebble.request(self.command, self.path, payload, dict(self.headers))
+        answer = pebble.getresponse()
+        text = answer.read()
+        if way.forced and text.startswith(b"-----BEGIN CERTIFICATE"):
+            text, way.spoiled = way.forced, way.spoiled + 1
+        self.send_response(answer.status)
+        for name in ("content-type", "location", "replay-nonce"):
+            if name in answer.headers:
+                self.send_header(name, answer.headers[name])
+        self.send_header("content-length", f"{len(text)}")
+        self.end_headers()
+        self.wfile.write(text)
+
+    do_GET = do_HEAD = do_POST = relay
+
+    def log_message(self, *_):
+        pass
+
+
+@check
+def acme_keeps_the_good_certificate_when_the_new_one_is_unreadable():
+    """Fails if what the ACME server hands out takes the place of the certificate before it was read."""
+    server, way = Ordering(SARSEN_ACME_DOMAINS="s3.test"), StandIn("https")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(server.home / "pebble/own.crt", server.home / "pebble/own.key")
+    way.socket, way.RequestHandlerClass = tls.wrap_socket(way.socket, server_side=True), Spoiling
+    way.to, way.trust, way.spoiled = server.acme, ssl.create_default_context(cafile=server.trusted), 0
+    server.variables["SARSEN_ACME_DIRECTORY"] = f"{way.url}/dir"
+    with server.pebble(tlsPort=server.port), way, server:
+        good, kept = server.issued("s3.test"), server.kept()
+        server.kill()
+        # One more name makes an order due.
+        server.variables["SARSEN_ACME_DOMAINS"] += ",other.test"
+        way.forced = b"-----BEGIN CERTIFICATE-----\nbm8gY2VydGlmaWNhdGU=\n-----END CERTIFICATE-----\n"
+        server.start().failure(1)
+        equal(way.spoiled, 1, "unreadable certificates handed out")
+        equal(server.kept() == kept, True, "the files are as they were")
+        server.kill()
+        way.forced = None
+        server.variables["SARSEN_ACME_DOMAINS"] = "s3.test"
+        equal(verified(server.start(), "s3.test", cadata=server.root), good, "the certificate after a restart")
