@@ -18,7 +18,7 @@ from authority import certify, openssl, vouch
 from botocore.exceptions import ClientError
 from client_checks import client
 from harness import NO_RETRIES, REGION, Server, body, check, equal, free_port, refused, sign, soon
-from key_protocols import AwsGate, Azure, Google, Kes, Kubernetes
+from key_protocols import AwsGate, Azure, Google, Kes, Kubernetes, StandIn
 from key_servers import Bao, Moto
 from sse_checks import does_not_start, load_census, memory, opened, sections, texts
 
@@ -357,3 +357,33 @@ def key_server_kes_by_minios_variables():
         kes.keys["main"] = kes.keys["other"]
         soon("another key of the same name opens nothing", lambda: node.get() == WRONG)
         node.hides(kes.api_key)
+
+
+class VaultGate(StandIn):
+    """Renews any token, and gives all other requests its `reply`."""
+
+    reply = 503, ""
+
+    def answer(self, request):
+        return (200, {}) if "/auth/token/" in request.line else self.reply
+
+
+@check
+def key_server_outages_and_gateways_are_not_taken_for_a_key_that_is_gone():
+    """Fails if a client is told that a key does not exist, where it should be told to try again; or the other way round."""
+    def state(message):
+        return 400, {"__type": "KMSInvalidStateException", "message": message}
+
+    with Node(drives=1) as node, StandIn() as aws, VaultGate() as vault, Kes(node.tls) as kes:
+        # Each write names another key, so that nothing is remembered of it.
+        got, aws.forced = {}, (503, "")
+        node.use(node.settings("SARSEN_KMS_AWS", aws.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret"))
+        for name, aws.forced in {"aws-gone": state("The key is pending deletion."), "aws-out": state("The key store is disconnected.")}.items():
+            got[name] = node.put(name)
+        node.use(node.settings("SARSEN_KMS_VAULT", vault.url, ENGINE="kv", TOKEN="a-vault-token"))
+        for name, vault.reply in {"vault-gone": (404, {"errors": []}), "vault-out": (404, {"status": 404, "path": "/v1/secret"})}.items():
+            got[name] = node.put(name)
+        node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
+        for name, kes.forced in {"kes-gone": None, "kes-out": (404, {"message": "no route for /v1/key/generate"})}.items():
+            got[name] = node.put(name)
+        equal([name for name, code in got.items() if code != (MISSING if name.endswith("gone") else UNAVAILABLE)], [], f"{got}")
