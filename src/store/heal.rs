@@ -440,9 +440,9 @@ impl Patient<'_> {
         healed: &mut Healed,
     ) -> bool {
         // The bytes of parts may live on in an object: who completes or aborts removes parts.
-        // A list that looked too early in the new home of a key needs to see that it left the old one.
-        let leaves = self.set.leaving.read().contains(self.whose.slot);
-        if self.whose.register.space() != Space::Parts && !leaves {
+        // A list that looked too early in one home of a key needs to see that it left the other.
+        let moves = self.set.moving.read().contains(self.whose.slot);
+        if self.whose.register.space() != Space::Parts && !moves {
             let all: Vec<usize> = (0..self.set.len()).collect();
             let collectable = |version: &Decided| quorum::may_collect(told, version, lease.epoch);
             let gone: Vec<_> = history.versions.iter().filter_map(collectable).collect();

@@ -175,11 +175,11 @@ struct Part<V: View> {
 #[derive(Clone)]
 pub(crate) struct Finder {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
-    /// The set into which a key may have been moved from that one. None if no slot is on the move.
-    pub(crate) moved_to: Option<Arc<MovedTo>>,
+    /// The old home of a key and its new one, if its slot is on the move. None if no slot is.
+    pub(crate) homes_of: Option<Arc<HomesOf>>,
 }
 
-pub(crate) type MovedTo = dyn Fn(&ObjectKey, &ErasureSet) -> Option<Arc<ErasureSet>> + Send + Sync;
+pub(crate) type HomesOf = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
 
 impl<V: View> Part<V> {
     async fn begin(
@@ -210,7 +210,7 @@ impl<V: View> Part<V> {
                 // The current version is the last to leave.
                 Some(shown) if V::WANT == Want::Latest => Some(shown),
                 here => {
-                    let there = self.ask_new_home(request, &entry.key).await?;
+                    let there = self.ask_homes(request, &entry.key).await?;
                     here.into_iter().chain(there).reduce(V::join)
                 }
             };
@@ -250,19 +250,21 @@ impl<V: View> Part<V> {
         V::ask(set, &Spot::bare(register, slot)).await
     }
 
-    /// What is gone here may have been moved after its new home was looked at.
-    async fn ask_new_home(
-        &self,
-        request: &ListRequest,
-        key: &str,
-    ) -> Result<Option<V::Shown>, Error> {
-        let Some(moved_to) = &self.finder.moved_to else {
+    /// What is gone here may have been moved after its other home was looked at. It leaves a new home, too, if the slot
+    /// turned back and its earlier mover has not heard of that; and then it may have been brought back since.
+    async fn ask_homes(&self, request: &ListRequest, key: &str) -> Result<Option<V::Shown>, Error> {
+        let Some(homes_of) = &self.finder.homes_of else {
             return Ok(None);
         };
-        match moved_to(&ObjectKey::parse(key)?, &self.scan.set) {
-            Some(set) => self.ask(&set, request, key).await,
-            None => Ok(None),
-        }
+        let Some([old, new]) = homes_of(&ObjectKey::parse(key)?) else {
+            return Ok(None);
+        };
+        let first = match old.number == self.scan.set.number {
+            true => None,
+            false => self.ask(&old, request, key).await?,
+        };
+        let then = self.ask(&new, request, key).await?;
+        Ok(first.into_iter().chain(then).reduce(V::join))
     }
 }
 

@@ -160,19 +160,21 @@ impl Store {
     pub(crate) fn finder(&self, bucket: BucketId) -> Finder {
         let deployment = self.deployment;
         let sets = self.pools.any_moves().then(|| self.sets.clone());
-        let moved_to = sets.map(|sets| {
+        let homes_of = sets.map(|sets| {
             let map = self.pools.map();
-            Arc::new(move |key: &ObjectKey, set: &ErasureSet| {
+            Arc::new(move |key: &ObjectKey| {
                 let location = placement::locate(deployment, bucket, key);
                 match map.site(&location)? {
-                    Site::Moving { old, new } if old == set.number => sets.get(new).cloned(),
-                    Site::Moving { .. } | Site::Settled(_) => None,
+                    Site::Moving { old, new } => {
+                        Some([sets.get(old)?, sets.get(new)?].map(Arc::clone))
+                    }
+                    Site::Settled(_) => None,
                 }
-            }) as Arc<crate::list::MovedTo>
+            }) as Arc<crate::list::HomesOf>
         });
         Finder {
             slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
-            moved_to,
+            homes_of,
         }
     }
 }

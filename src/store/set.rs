@@ -78,6 +78,8 @@ pub(crate) struct ErasureSet {
     pub(crate) holders: Arc<dyn Holders>,
     /// The slots on the move whose old home this is.
     pub(crate) leaving: parking_lot::RwLock<Slots>,
+    /// All slots on the move.
+    pub(crate) moving: parking_lot::RwLock<Slots>,
     /// Bodies that are being read and sent.
     pub(crate) sending: AtomicUsize,
     /// The highest log position that each drive acknowledged.
@@ -134,6 +136,7 @@ impl ErasureSet {
         let set = Self {
             positions: positions.collect(),
             leaving: parking_lot::RwLock::default(),
+            moving: parking_lot::RwLock::default(),
             sending: AtomicUsize::new(0),
             buffers: shared.buffers.clone(),
             md5: Arc::clone(&shared.md5),

@@ -107,10 +107,13 @@ impl Store {
         if !self.pools.set_homes(homes) {
             return;
         }
+        let from = |slot: &Slot| self.pools.home(*slot).from;
+        let slots = || (0..Slot::COUNT).map(Slot::new);
         for set in &self.sets {
-            let left = (0..Slot::COUNT).map(Slot::new);
-            let left = left.filter(|slot| self.pools.home(*slot).from == Some(set.pool));
-            *set.leaving.write() = left.collect();
+            *set.leaving.write() = slots()
+                .filter(|slot| from(slot) == Some(set.pool))
+                .collect();
+            *set.moving.write() = slots().filter(|slot| from(slot).is_some()).collect();
         }
     }
 

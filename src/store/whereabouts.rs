@@ -20,7 +20,7 @@ use crate::set::{Asked, ErasureSet};
 use crate::store::Store;
 
 /// How often something is looked for while slots move.
-const LOOKS_MAX: usize = 10;
+const LOOKS_MAX: usize = 20;
 /// How long a list waits for a ledger that may have no majority.
 const LEDGER_WAIT: Duration = Duration::from_millis(500);
 const MOVES: Error = Error::Unavailable("keys move between pools");
@@ -51,7 +51,7 @@ impl Store {
             return look(set).await;
         }
         let mut raised = Vec::new();
-        for _ in 0..2 * LOOKS_MAX {
+        for _ in 0..LOOKS_MAX {
             let map = self.pools.map();
             let (old, new) = self.sets_of(location)?;
             let (mut fences, mut absent) = (Vec::new(), MOVES);

@@ -4,6 +4,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
@@ -32,12 +33,29 @@ enum After {
 /// What happens once, before an answer arrives that was given before it.
 type Fuse = Arc<Mutex<Option<(After, Event)>>>;
 
-struct Slow {
+pub(crate) struct Slow {
     twin: Twin,
     fuse: Fuse,
+    /// How late scans reach it.
+    lag: Option<Duration>,
 }
 
 impl Slow {
+    fn new(twin: &Twin, fuse: &Fuse) -> Self {
+        Self {
+            twin: twin.clone(),
+            fuse: Arc::clone(fuse),
+            lag: None,
+        }
+    }
+
+    pub(crate) fn to_scan(twin: &Twin, lag: Duration) -> Self {
+        Self {
+            lag: Some(lag),
+            ..Self::new(twin, &Fuse::default())
+        }
+    }
+
     fn answer<T: Send + 'static>(&self, after: After, answer: Reply<T>) -> Reply<T> {
         let fuse = Arc::clone(&self.fuse);
         Box::pin(async move {
@@ -65,7 +83,14 @@ impl Drive for Slow {
         self.answer(After::Rows, self.twin.rows(request))
     }
     fn scan(&self, scan: Scan) -> Reply<ScanPage> {
-        self.answer(After::Scan, self.twin.scan(scan))
+        let Some(lag) = self.lag else {
+            return self.answer(After::Scan, self.twin.scan(scan));
+        };
+        let twin = self.twin.clone();
+        Box::pin(async move {
+            tokio::time::sleep(lag).await;
+            twin.scan(scan).await
+        })
     }
     fn settle(&self, settles: Settles) {
         self.twin.settle(settles);
@@ -100,10 +125,7 @@ struct Case {
 impl Case {
     fn new() -> Self {
         let (rig, fuse) = (Rig::new(2, 2), Fuse::default());
-        let slow = |twin: &Twin| {
-            let (twin, fuse) = (twin.clone(), Arc::clone(&fuse));
-            Arc::new(Slow { twin, fuse }) as Arc<dyn Drive>
-        };
+        let slow = |twin: &Twin| Arc::new(Slow::new(twin, &fuse)) as Arc<dyn Drive>;
         let config = SetConfig {
             deployment: deployment(),
             pool: 0,
@@ -240,10 +262,7 @@ async fn an_answer_of_a_drive_that_joined_is_no_vote_when_it_arrives_later() {
     calm().await;
     rig.twins[0].wipe();
     rig.twins[0].fail(Fault::Joining);
-    let slow = Slow {
-        twin: rig.twins[0].clone(),
-        fuse: Arc::clone(&fuse),
-    };
+    let slow = Slow::new(&rig.twins[0], &fuse);
     let others = rig.twins[1..].iter().cloned();
     let others = others.map(|twin| Arc::new(twin) as Arc<dyn Drive>);
     let config = SetConfig {

@@ -26,6 +26,7 @@ mod roads;
 mod rolled_back;
 mod sealed;
 mod tags;
+mod turned_back;
 mod upload_crashes;
 mod upload_lists;
 mod uploads;
