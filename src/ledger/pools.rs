@@ -185,6 +185,31 @@ mod tests {
         assert_eq!(has, [true, true, false, true]);
     }
 
+    /// Fails if the drives before the one that is refused keep their seats: the pool would be known, with a part of them.
+    #[test]
+    fn a_pool_whose_beginning_is_refused_has_no_seats() {
+        let grow = |pool, drives: [&str; 2]| {
+            let seat = |(place, drive): (u8, &str)| crate::state::DriveSeat {
+                pool,
+                set: 0,
+                place,
+                drive: drive.to_owned(),
+            };
+            Command::Pools(PoolChange::Grow {
+                drives: (0..).zip(drives).map(seat).collect(),
+                used: false,
+            })
+        };
+        let mut state = State::default();
+        state.apply(1, &grow(0, ["a", "b"])).unwrap();
+        let before = state.clone();
+        let refused = state.apply(2, &grow(1, ["c", "a"]));
+        assert_eq!(refused, Err(Refusal::SeatTaken));
+        assert_eq!(state, before);
+        state.apply(3, &grow(1, ["c", "d"])).unwrap();
+        assert!(state.has_pool(1));
+    }
+
     #[test]
     fn the_first_pool_has_all_slots_before_any_has_moved() {
         let mut pools = Pools::default();
