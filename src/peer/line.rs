@@ -251,3 +251,39 @@ impl tower::Service<Request<Body>> for Wire {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+    use crate::credentials::{Authority, server_name};
+    use crate::tests::{ONE, SEED, TWO};
+
+    /// Fails if a line connects as fast as it can to a node that hangs up.
+    #[tokio::test]
+    async fn a_connection_that_ends_at_once_is_made_again_after_a_pause() {
+        const PAUSES: u32 = 10;
+        let authority = Authority::new(&SEED).unwrap();
+        let acceptor = TlsAcceptor::from(authority.credentials(TWO).unwrap().server());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target {
+            address: listener.local_addr().unwrap().to_string(),
+            name: server_name(TWO),
+            tls: TlsConnector::from(authority.credentials(ONE).unwrap().client()),
+        };
+        let began = Instant::now();
+        let _line = Line::new(target, Load::Calls);
+        for _ in 0..=PAUSES {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
+            // With its first byte the line takes the connection for made.
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            stream.read_u8().await.unwrap();
+        }
+        let took = began.elapsed();
+        assert!(took >= PAUSE_MIN * PAUSES, "{took:?}");
+    }
+}
