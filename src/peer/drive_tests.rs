@@ -15,7 +15,7 @@ use types::{BucketId, DataId, DeploymentId, DriveId, ObjectKey, Slot};
 use crate::tests::{SEED, Served, TWO, caller, served};
 use crate::{Peers, RemoteDrive};
 
-fn identity(drive: u8) -> Identity {
+pub(crate) fn identity(drive: u8) -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive; 16]),

@@ -215,3 +215,78 @@ async fn watch(node: Weak<Node>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use drive::Twin;
+
+    use super::*;
+    use crate::credentials::Authority;
+    use crate::drive_tests::identity;
+    use crate::tests::{ONE, SEED, Served, TWO, passage, served};
+
+    type Pick = fn(&mut Node) -> &mut Line;
+    const FOR_SHARDS: [Pick; 2] = [|node| &mut node.reads, |node| &mut node.writes];
+
+    /// A drive of a node to which all lines are up but one.
+    struct Late {
+        seat: Arc<RemoteSeat>,
+        silence: tokio::sync::watch::Sender<bool>,
+        _served: Served,
+    }
+
+    async fn until(is_so: impl Fn() -> bool) {
+        let wait = async {
+            while !is_so() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(Duration::from_secs(20), wait).await.unwrap();
+    }
+
+    impl Late {
+        /// Returns when the node has just said how the drive fares, and the next look is not due.
+        async fn new(pick: Pick) -> Self {
+            let served = served(&SEED).await;
+            let twin = Twin::new(identity(2), 0);
+            served.host.seat((0, 0, 0), Arc::new(twin));
+            let (address, silence) = passage(&served.address).await;
+            silence.send_replace(true);
+            let credentials = Authority::new(&SEED).unwrap().credentials(ONE).unwrap();
+            let tls = TlsConnector::from(credentials.client());
+            let mut node = Arc::into_inner(Node::new(TWO, &served.address, &tls)).unwrap();
+            let name = server_name(TWO);
+            *pick(&mut node) = Line::new(Target { address, name, tls }, Load::Shards);
+            let node = Arc::new(node);
+            tokio::spawn(watch(Arc::downgrade(&node)));
+            let seat = RemoteSeat::new(Arc::clone(&node), identity(0), Arc::default());
+            node.watch(&seat);
+            until(|| node.calls.is_up() && (node.reads.is_up() || node.writes.is_up())).await;
+            // The looks that all this caused pass.
+            sleep(LOOK_EVERY).await;
+            *node.ping.lock() = None;
+            until(|| node.ping.lock().is_some()).await;
+            Self {
+                seat,
+                silence,
+                _served: served,
+            }
+        }
+
+        /// Lets the line come up, and waits until the drive is online.
+        async fn come_up(&self) {
+            self.silence.send_replace(false);
+            until(|| self.seat.addressee().is_ok()).await;
+        }
+    }
+
+    /// Fails if the line for calls is enough: a drive would count while its shards cannot be read or written.
+    #[tokio::test]
+    async fn a_drive_is_offline_until_all_lines_to_its_node_are_up() {
+        for pick in FOR_SHARDS {
+            let late = Late::new(pick).await;
+            assert!(late.seat.addressee().is_err(), "online without a line");
+            late.come_up().await;
+        }
+    }
+}
