@@ -289,4 +289,22 @@ mod tests {
             late.come_up().await;
         }
     }
+
+    /// Fails if that waits for the next look that is due. A busy machine has several tries.
+    #[tokio::test]
+    async fn a_drive_is_online_as_soon_as_the_last_line_is_up() {
+        for pick in FOR_SHARDS {
+            let mut took = Duration::MAX;
+            for _ in 0..10 {
+                let late = Late::new(pick).await;
+                let began = Instant::now();
+                late.come_up().await;
+                took = began.elapsed();
+                if took < LOOK_EVERY / 2 {
+                    break;
+                }
+            }
+            assert!(took < LOOK_EVERY / 2, "{took:?}");
+        }
+    }
 }
