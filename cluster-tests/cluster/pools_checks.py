@@ -237,6 +237,32 @@ def new_drives_of_two_pools_are_missing_at_no_second_start(plan):
 
 @check
 @needs(3)
+def a_new_node_that_is_stopped_early_keeps_the_numbers_it_was_told(plan):
+    """Fails if they are noted only once its ledger answers: it would go by its place in the list, and refuse its drives."""
+    pools = Pools(3, (2,))
+    pools.add(pools.nodes[1:], 2)
+    with pools:
+        nodes, bucket = pools.nodes, pools.nodes[0].bucket()
+        stored = fill(patient(nodes[1]), bucket, 30)
+        away, stays, new = nodes
+        soon("the numbers are noted", lambda: all(any(node.home.glob("pool0/1/**/sarsen.layout")) for node in nodes))
+        for node in nodes:
+            node.kill()
+            # No node and no pool has its number for a place now.
+            node.arguments = pools.named[::-1]
+        for drive in new.home.glob("pool*/*"):
+            empty(drive)
+        stays.spawn()
+        new.spawn()
+        says(new, "waiting for a majority")
+        new.kill()
+        away.spawn()
+        new.start()
+        same(patient(new), bucket, stored, "through the new node")
+
+
+@check
+@needs(3)
 def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
     """Each would learn it from the others, who are about to do the same."""
     with Pools(3, (2, 2)) as pools:
