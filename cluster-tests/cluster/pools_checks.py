@@ -10,6 +10,7 @@ from effect_checks import empty_a_pool_and_fill_it_again
 from forming_checks import says
 from harness import check, equal, soon
 from lab import Node, loopback
+from ledger_checks import ledger, refuses
 from load import Load
 from plan import needs
 from pool_checks import SIZES, body, fill, order, same
@@ -283,6 +284,39 @@ def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
         for node in nodes:
             node.wait()
         same(patient(nodes[2]), bucket, stored, "with both pools again")
+
+
+@check
+@needs(3)
+def the_ledger_is_recovered_without_a_pool_only_once_that_is_empty(plan):
+    """Fails if it begins anew without a pool that holds slots, or if the next start waits for one that holds none."""
+    with Pools(3, (2, 2)) as pools:
+        nodes, bucket = pools.nodes, pools.nodes[0].bucket()
+        first, stored = nodes[0], fill(patient(nodes[1]), bucket, 30)
+        for node in nodes:
+            node.kill()
+        first.arguments = pools.named[:1]
+        # Had the first one begun anew, this node would be a majority; had it forgotten the pool, it would not ask.
+        for _ in range(2):
+            refuses("pool 1 is in use", first, "recover")
+        first.arguments = pools.named
+        for node in nodes:
+            node.spawn()
+        for node in nodes:
+            node.wait()
+        same(patient(first), bucket, stored, "after the refusals")
+        order(first, "decommission", 1)
+        soon("the pool is empty", lambda: "empty" in fares(first, 1), MOVE_SECONDS)
+        for node in nodes:
+            node.kill()
+            node.arguments = pools.named[:1]
+        said = ledger(first, "recover")
+        equal("begins anew" in said, True, said)
+        for node in nodes:
+            node.spawn()
+        for node in nodes:
+            node.wait()
+            same(patient(node), bucket, stored, f"recovered, through {node}")
 
 
 @check
