@@ -162,6 +162,8 @@ fn main() -> Result<()> {
         }
         Command::Steps(run) => steps(&run),
         Command::Syncs { server, data } => {
+            fs::create_dir_all(&data)?;
+            let data = fs::canonicalize(data)?;
             let (bodies, traced) = (Bodies::new(), Server::new(&server, &data)?);
             let runtime = Builder::new_multi_thread().enable_all().build()?;
             runtime.block_on(syncs::run(traced, &data, &bodies))?;

@@ -2,11 +2,12 @@
 //!
 //! The real server runs under strace. What W drives did between the request and the answer must
 //! be what `syncs.golden` says, and what the others did in the end: a sync that is left out, comes
-//! before the write that it is for, or is still under way at the answer, is seen.
+//! before the write that it is for, or is still under way at the answer, is seen. So is a
+//! directory of a drive whose parent is not synced before the first object comes.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -24,10 +25,10 @@ const SIZES: [u64; 2] = [4096, 1 << 20];
 const WRITE_QUORUM: usize = 3;
 /// Long enough for settles, so that they are not taken for a part of the next PUT.
 const CALM: Duration = Duration::from_millis(700);
-const CALLS: &str = "trace=openat,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
+const CALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
     fsync,fdatasync,sync_file_range,ftruncate,fallocate,rename,renameat,renameat2,link,linkat";
 
-/// Runs the server and compares.
+/// Runs the server and compares. `home` is canonical, as the paths are that strace shows.
 ///
 /// # Errors
 /// If it did anything else, and what.
@@ -47,6 +48,8 @@ pub async fn run(mut server: Server, home: &Path, bodies: &Bodies) -> Result<()>
     tracer.extend(["-e", CALLS, "-o"].map(str::to_owned));
     tracer.push(trace.display().to_string());
     server.trace(tracer);
+    // It is to make these, too.
+    (1..=DRIVES).try_for_each(|number| fs::remove_dir(home.join(format!("d{number}"))))?;
     server.spawn()?;
     server.ready(bodies).await?;
     let put = async |path: &str, size| -> Result<()> {
@@ -72,7 +75,28 @@ pub async fn run(mut server: Server, home: &Path, bodies: &Bodies) -> Result<()>
         found == GOLDEN,
         "the syncs of a PUT are\n{found}\ninstead of\n{GOLDEN}"
     );
-    Ok(())
+    directories(&trace).map_err(anyhow::Error::msg)
+}
+
+/// Whether each directory that was made had its parent synced afterwards, before the first object came.
+fn directories(trace: &str) -> Result<(), String> {
+    let (mut any, mut loose) = (false, Vec::new());
+    for event in events(trace) {
+        match event {
+            Event::Made(path) => {
+                any = true;
+                loose.push(path);
+            }
+            Event::Synced(parent) => loose.retain(|path| path.parent() != Some(parent.as_path())),
+            Event::Asked(line) if line.contains(&format!("PUT /{BUCKET}/")) => break,
+            _ => {}
+        }
+    }
+    match (any, loose.is_empty()) {
+        (false, _) => Err("no directory was made".to_owned()),
+        (true, false) => Err(format!("made, and their parents not synced: {loose:?}")),
+        (true, true) => Ok(()),
+    }
 }
 
 /// The steps of every PUT of the trace in the form of the golden file.
@@ -127,6 +151,10 @@ enum Event {
     Asked(String),
     /// A drive's file was changed or synced: the drive's name, and what was done.
     Done(String, String),
+    /// A directory of a drive was made.
+    Made(PathBuf),
+    /// Anything was synced.
+    Synced(PathBuf),
     /// A 200 begins to go out.
     Answered,
 }
@@ -175,6 +203,7 @@ fn events(trace: &str) -> Vec<Event> {
                 rest.to_owned()
             }
         };
+        events.extend(naming(&call));
         if call.contains("\"PUT /") {
             events.push(Event::Asked(call));
         } else if let Some((drive, step)) = step(&call) {
@@ -182,6 +211,21 @@ fn events(trace: &str) -> Vec<Event> {
         }
     }
     events
+}
+
+/// What a call that succeeded did for the names of directories.
+fn naming(call: &str) -> Option<Event> {
+    let (name, arguments) = call.strip_suffix(" = 0")?.split_once('(')?;
+    let shown = Path::new(arguments.split(['<', '>']).nth(1).unwrap_or_default());
+    match name {
+        "fsync" => Some(Event::Synced(shown.to_owned())),
+        "mkdir" | "mkdirat" => {
+            let path = shown.join(arguments.split('"').nth(1)?);
+            let is_ours = inside(&format!("{}/", path.display())).is_some();
+            is_ours.then_some(Event::Made(path))
+        }
+        _ => None,
+    }
 }
 
 /// The drive and the step of a call that returned.
@@ -244,7 +288,7 @@ fn plain(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{GOLDEN, puts};
+    use super::{GOLDEN, directories, puts};
 
     /// As strace shows the two PUTs, drive after drive.
     fn lines() -> Vec<String> {
@@ -309,6 +353,26 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_directory_whose_parent_is_not_synced_is_seen() {
+        let lines = [
+            "1 mkdir(\"/t/d1\", 0777) = 0",
+            "1 fsync(3</t>)    = 0",
+            "1 mkdirat(4</t/d1>, \"shards\", 0700) = 0",
+            "1 fsync(4</t/d1>) = 0",
+            "1 mkdirat(4</t/d1>, \"shards\", 0700) = -1 EEXIST (File exists)",
+            "9 recvfrom(39<socket:[1]>, \"PUT /crash/4096 HT\"..., 8) = 4",
+        ];
+        assert_eq!(directories(&lines.join("\n")), Ok(()));
+        // A sync comes before what it is for, or after the object.
+        for (one, other) in [(0, 1), (2, 3), (3, 5)] {
+            let mut wrong = lines;
+            wrong.swap(one, other);
+            assert!(directories(&wrong.join("\n")).is_err(), "{wrong:?}");
+        }
+        assert!(directories("").is_err());
     }
 
     #[test]
