@@ -194,3 +194,47 @@ def the_client_gives_root_another_secret_and_knows_it_whatever_is_lost():
         mc.variables["MC_HOST_passing"] = f"http://{':'.join(keys('far'))}@{server.address}"
         mc.refused("a variable has the keys", "admin", "root", "rotate", "passing")
         way.shutdown()
+
+
+class Refusing(Relay):
+    """Gives its `refusal` for the answer to a change of root, and for all answers from then on."""
+
+    def relay(self):
+        way = self.server
+        if way.broken:
+            self.rfile.read(int(self.headers.get("content-length", 0)))
+        else:
+            super().relay()
+        if way.broken:
+            self.send_response(403)
+            self.send_header("content-length", f"{len(way.refusal)}")
+            self.send_header("connection", "close")
+            self.end_headers()
+            self.wfile.write(way.refusal)
+
+    do_GET = do_PUT = relay
+
+
+@check
+def the_client_keeps_a_pending_root_secret_until_the_server_denies_it():
+    """Fails if a proxy's refusal, or one for the clock, erases the only copy of root's secret key."""
+    with Server(drives=1) as server:
+        mc = client(server)
+        way = ThreadingHTTPServer(("127.0.0.1", 0), Refusing)
+        way.to, way.kept, way.broken, way.breaks = server.port, 0, False, True
+        threading.Thread(target=way.serve_forever, daemon=True).start()
+        mc("alias", "set", "far", f"http://127.0.0.1:{way.server_port}", *ROOT)
+
+        def known():
+            return json.loads((mc.home / ".mc/config.json").read_text())["aliases"]["far"]
+
+        page, clock = b"<html>Forbidden</html>", b"<Error><Code>RequestTimeTooSkewed</Code><Message>Too late.</Message></Error>"
+        # The first command changes root and does not hear of it; the others find the secret pending.
+        for way.refusal in (page, page, clock):
+            equal(mc.ended("admin", "root", "rotate", "far")[0] != 0, True, "the command fails")
+            equal((way.kept, works(server, ROOT)), (1, False), "changes of root, and the old secret")
+            equal(works(server, (USER, known().get("nextSecretKey") or PASSWORD)), True, f"the pending secret after {way.refusal}")
+        way.RequestHandlerClass, way.breaks, way.broken = Relay, False, False
+        mc("admin", "root", "rotate", "far")
+        equal(works(server, (USER, known()["secretKey"])), True, "once the proxy lets it through")
+        way.shutdown()
