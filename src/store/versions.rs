@@ -1,5 +1,6 @@
 //! Histories: every version of a key, and lists of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::{RowsRequest, Want};
@@ -70,7 +71,9 @@ impl View for All {
     fn join(mut one: Vec<Head>, other: Vec<Head>) -> Vec<Head> {
         one.extend(other);
         one.sort_by_key(|head| std::cmp::Reverse(head.born));
-        one.dedup_by_key(|head| head.version);
+        // The null version may have been replaced between the two looks, and has two births then.
+        let mut seen = BTreeSet::new();
+        one.retain(|head| seen.insert(head.version));
         one
     }
 }
@@ -239,5 +242,12 @@ mod tests {
         }
         assert_eq!(behind(&all, VersionId::Null), 2);
         assert_eq!(behind(&all[2..], VersionId::Null), 0, "better twice");
+    }
+
+    #[test]
+    fn two_looks_at_a_key_show_one_null_version() {
+        let before = vec![version(7, false), version(5, true)];
+        let after = vec![version(9, true), version(7, false)];
+        assert_eq!(All::join(before, after.clone()), after);
     }
 }
