@@ -70,6 +70,7 @@ impl Store {
         };
         let mut of_pool: BTreeMap<u16, usize> = BTreeMap::new();
         let start = |(number, config): (usize, SetConfig)| {
+            // Only commits in flight come here, and none begins while too few drives answer (rule 4).
             let (collector, incoming) = tokio::sync::mpsc::unbounded_channel();
             let within = of_pool.entry(config.pool).or_default();
             let abroad = (usize::from(config.pool) << 16) | *within;
