@@ -296,7 +296,9 @@ def frames(options):
     if not options.frames:
         command = [options.shards] if options.shards else ["cargo", "bench", "-q", "-p", "peer", "--bench", "shards", "--"]
         options.frames = subprocess.check_output([*command, str(options.seconds / 2)], cwd=options.bench.ROOT, text=True)
-    return ["", options.frames]
+    worst = max(map(float, re.findall(r"\| sarsen \| \d+ \| ([\d.]+)", options.frames)))
+    return ["", options.frames, f"Shards cost at most **{worst}** times the CPU of HTTP/1.1 (target ≤ 1.5, "
+                                f"{options.bench.verdict(worst, 1.5, False)})."]
 
 
 def ceilings(options, results, name):
