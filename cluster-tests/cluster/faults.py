@@ -12,6 +12,11 @@ def until(seconds):
     return itertools.takewhile(lambda _: time.monotonic() < deadline, itertools.count())
 
 
+def in_turn(dice, things):
+    """Again and again, in some order: a short run misses none."""
+    return itertools.cycle(dice.sample(things, len(things)))
+
+
 def kills(lab, dice, seconds):
     """kill -9 of one node, again and again; sometimes before the last one has caught up. Each second one leads the ledger."""
     for round_number in until(seconds):
@@ -33,7 +38,7 @@ def blackouts(lab, dice, seconds):
 def replacements(lab, dice, seconds):
     """One node after another dies and comes back with empty drives; none before all is whole again."""
     lab.healed()
-    for _, node in zip(until(seconds), itertools.cycle(dice.sample(lab.nodes, len(lab.nodes)))):
+    for _, node in zip(until(seconds), in_turn(dice, lab.nodes)):
         time.sleep(dice.uniform(1, 3))
         lab.spare(node)
         node.kill()
@@ -56,9 +61,8 @@ def pauses(lab, dice, seconds):
 
 def partitions(lab, dice, seconds):
     """One node alone, two halves, two that hear nobody but each other."""
-    for _ in until(seconds):
+    for _, size in zip(until(seconds), in_turn(dice, [1, 1, len(lab.nodes) // 2])):
         nodes = dice.sample(lab.nodes, len(lab.nodes))
-        size = dice.choice([1, 1, len(nodes) // 2])
         lab.network.part(nodes[:size], nodes[size:])
         time.sleep(dice.uniform(1, 6))
         lab.network.heal()
@@ -67,9 +71,8 @@ def partitions(lab, dice, seconds):
 
 def broken_links(lab, dice, seconds):
     """Links that are cut, that carry one way only, or that come and go, while others hold."""
-    for _ in until(seconds):
+    for _, fault in zip(until(seconds), in_turn(dice, ["cut", "mute", "flap"])):
         one, other = dice.sample(lab.nodes, 2)
-        fault = dice.choice(["cut", "mute", "flap"])
         for _ in range(6 if fault == "flap" else 1):
             (lab.network.mute if fault == "mute" else lab.network.cut)(one, other)
             time.sleep(dice.uniform(0.2, 1) if fault == "flap" else dice.uniform(2, 5))
