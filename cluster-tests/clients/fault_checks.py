@@ -323,6 +323,13 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
     server = Server(pools=(2, 2), variables=PUBLIC)
     # Each pool has one disk for both of its drives.
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
+
+    def slots():
+        return int(re.search(r"(\d+) of 1024", order(server, "status"))[1])
+
+    def files():
+        return [{name for drive in pool.glob("drive*") for _, _, names in os.walk(drive / "shards") for name in names} for pool in pools]
+
     try:
         for pool in pools:
             run(f"truncate -s 2G {pool}.img; mkfs.xfs -qf {pool}.img")
@@ -335,12 +342,18 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
             for key, data in keys.items():
                 s3.put_object(Bucket=bucket, Key=key, Body=data)
             soon("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
+            equal((slots(), logged(server, "slots move to other pools")), (512, False), "while both have room")
             free = os.statvfs(second)
             run(f"fallocate -l {free.f_bavail * free.f_frsize - 50 * MIB} {second}/other")
-            soon("slots leave it", lambda: int(re.search(r"(\d+) of 1024", order(server, "status"))[1]) > 800, 60)
+            soon("slots leave it", lambda: slots() > 800, 60)
             client(server).refused("the other pools have room for", "admin", "decommission", "start", "mycluster1", "0")
             settled(server)
             readable(s3, bucket, keys, "moved")
+            # By name: the files of what has moved are still being collected.
+            before, keys = files(), store(s3, bucket, "after", 200)
+            roomy, full = (len(now - old) for now, old in zip(files(), before))
+            equal(roomy > 2 * full, True, f"{roomy} new shards where there is room, {full} in the full pool")
+            readable(s3, bucket, keys, "written since")
     finally:
         for pool in pools:
             subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
