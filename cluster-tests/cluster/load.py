@@ -33,7 +33,7 @@ class Load:
         self.clients, self.bucket, self.seed, self.refusals, self.rereads = clients, bucket, seed, refusals, rereads
         self.events, self.counts, self.surprises, self.failures = [], Counter(), [], []
         self.acknowledged = [time.monotonic()]
-        self.stop, self.threads = threading.Event(), []
+        self.stop, self.threads, self.unread = threading.Event(), [], set()
 
     def __enter__(self):
         """Again and again: what was seen before still counts."""
@@ -55,13 +55,21 @@ class Load:
         dice, keys = random.Random(f"{self.seed}/{number}"), [f"key-{key:02}" for key in range(KEYS)]
         while not self.stop.wait(PAUSE_SECONDS * 2 * dice.random()):
             key = dice.choice(keys)
-            kind = dice.choices(list(KINDS), KINDS.values())[0]
+            kind = "read" if key in self.unread else dice.choices(list(KINDS), KINDS.values())[0]
             # Every body is another one, so that a digest names its write.
             body = dice.randbytes(dice.choice(SIZES)) if kind in ("put", "create") else None
             if kind == "page":
                 self.walk(name)
             else:
                 self.request(name, kind, key, body)
+
+    def read_first(self, names):
+        """Reads every key through these clients. One that all refuse is not written until it was read: that would hide a loss."""
+        keys = [f"key-{key:02}" for key in range(KEYS)]
+        self.unread = set(keys)
+        for name in names:
+            for key in keys:
+                self.request(name, "read", key)
 
     def walk(self, name):
         """A list by pages, until the last one or one that fails."""
@@ -82,6 +90,8 @@ class Load:
             return False
         ended = time.monotonic()
         self.counts.update({kind: 1, "retries": retries})
+        if kind == "read":
+            self.unread.discard(key)
         if kind in ("put", "create", "delete"):
             self.acknowledged.append(ended)
             # What was tried more than once may happen more than once.

@@ -2,9 +2,16 @@
 
 import time
 
-from harness import check
-from load import IMPATIENT, Load
+from harness import check, soon
+from load import IMPATIENT, KEYS, SETTLE_SECONDS, Load
 from plan import needs
+
+
+def goes_on(load, seconds):
+    """Until it has written, however slow the machine is, and then so long."""
+    before = load.writes()
+    soon(f"{KEYS} more writes are acknowledged", lambda: load.writes() >= before + KEYS, SETTLE_SECONDS)
+    time.sleep(seconds)
 
 
 @check
@@ -18,12 +25,14 @@ def no_acknowledged_write_is_lost_when_the_power_fails(plan):
         load = Load(clients, lab.nodes[0].bucket(), f"{plan.seed}/power")
         for _ in range(2 * plan.rounds):
             with load:
-                time.sleep(dice.uniform(1, 4))
+                goes_on(load, dice.uniform(1, 4))
                 lab.cut_power()
             late = dice.choice([node for node in lab.nodes if node != late])
             lab.start(*lab.others(late))
+            # A write that had not reached all drives may have too few shards here: its key waits for the late node.
+            load.read_first(map(str, lab.others(late)))
             # What was cut off may still happen, but only once.
             with load:
-                time.sleep(dice.uniform(1, 3))
+                goes_on(load, dice.uniform(1, 3))
         late.start()
         print(f"       {load.finish()}", flush=True)
