@@ -1,14 +1,24 @@
-"""Encrypted shard files and rows in the hands of somebody who changes them."""
+"""Encrypted shard files and rows in the hands of somebody who changes them.
+
+Of the longer sweeps each run takes another slice. SARSEN_TAMPER_FROM repeats one, SARSEN_TAMPER_ALL=1 takes all."""
 
 import http.client
 import itertools
 import os
+import random
+import shutil
 
 from harness import KIB, MIB, Server, body, check, equal, soon
 from repair_checks import PUBLIC, healed
 
 # In front of a shard file's first byte of data: its header, and the hash of a frame. And a package with its tag.
 DATA, PACKAGE = 4096 + 32, 64 * KIB + 16
+ALL, FROM = os.environ.get("SARSEN_TAMPER_ALL"), int(os.environ.get("SARSEN_TAMPER_FROM", random.randrange(10**9)))
+
+
+def sliced(count, every):
+    """Each so many of the numbers below `count`, or all."""
+    return range(count) if ALL else range(FROM % every, count, every)
 
 
 def files(drive):
@@ -82,6 +92,21 @@ def ciphertext_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
         large.refuses("packages out of order", lambda kept: [kept[:one] + kept[two:three] + kept[one:two] + kept[three:], kept[:two]])
 
 
+@check
+def a_flip_in_a_shard_header_or_frame_hash_is_an_error_or_the_right_bytes():
+    print(f"SARSEN_TAMPER_FROM={FROM}", flush=True)
+    with Server(drives=1) as server:
+        # Not read before: a file that opens stays open, and its header is not looked at again.
+        one = Stored(server, server.bucket(), "k", 40)
+        kept = one.files[0].read_bytes()
+        one.refuses("a flip or cut in the header", lambda kept: itertools.chain(
+            (flipped(kept, bit) for bit in sliced(8 * 4096, 101)), (kept[:size] for size in sliced(DATA, 101))))
+        # A read looks at the tag instead (decision 0017).
+        for bit in range(8 * 4096, 8 * DATA):
+            overwrite(one.files[0], flipped(kept, bit))
+            one.is_served()
+
+
 def last_row(log):
     """Where the last row of a segment is that has a frame with it, from its lengths to the end of that (src/drive/FORMAT.md)."""
     def number(at, size=4):
@@ -119,6 +144,51 @@ def a_row_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
             equal(is_served(server, *asked), False, f"change number {number}")
             os.pwrite(log, kept, at)
             equal(is_served(server, *asked), True, f"as it was before change number {number}")
+
+
+def put_back(copy, home):
+    """Only what has changed: most of a log is long, and as it was."""
+    def times(top):
+        return {path.relative_to(top): path.stat().st_mtime_ns for path in top.rglob("*") if path.is_file()}
+
+    then, now = times(copy), times(home)
+    for name in now.keys() - then.keys():
+        (home / name).unlink()
+    for name, _ in then.items() - now.items():
+        shutil.copy2(copy / name, home / name)
+
+
+@check
+def a_run_that_is_flipped_or_cut_is_an_error_and_never_the_version_before():
+    """A run is read once, and given up if it is damaged: each change takes a start, and one more for what that left."""
+    def is_served_by_a_start():
+        try:
+            server.start()
+        except AssertionError:
+            equal((server.process.poll(), "is damaged" in server.log.read_text()), (1, True), "why it does not start")
+            return False
+        served = is_served(server, f"/{bucket}/k", "", body("new", 40))
+        server.kill()
+        return served
+
+    print(f"SARSEN_TAMPER_FROM={FROM}", flush=True)
+    with Server(drives=1) as server:
+        bucket, index = server.bucket(), server.drives[0] / "index"
+        server.client().put_object(Bucket=bucket, Key="k", Body=body("old", 40))
+        server.stop()
+        server.start()
+        server.client().put_object(Bucket=bucket, Key="k", Body=body("new", 40))
+        server.stop()
+        _, run = sorted(index.glob("runs/*.run"))
+        kept, copy = run.read_bytes(), shutil.copytree(index, server.home / "kept")
+        changes = [(f"bit {bit}", flipped(kept, bit)) for bit in sliced(8 * len(kept), 2003)]
+        for what, changed in changes + [(f"cut to {size}", kept[:size]) for size in sliced(len(kept), 2003)]:
+            overwrite(run, changed)
+            server.log.write_text("")
+            equal([is_served_by_a_start(), is_served_by_a_start()], [False, False], what)
+            assert "panicked at" not in server.log.read_text(), what
+            put_back(copy, index)
+        equal(is_served_by_a_start(), True, "as it was before")
 
 
 @check
