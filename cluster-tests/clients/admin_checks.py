@@ -3,15 +3,20 @@
 import io
 import itertools
 import json
+from concurrent.futures import ThreadPoolExecutor
 
+from Crypto.Cipher import AES
 from harness import PASSWORD, SECRET, USER, Server, body, check, equal, refused
 from minio.credentials import StaticProvider
 from minio.crypto import decrypt
 from minio.error import MinioAdminException
 from minio.minioadmin import MinioAdmin
+from sse_checks import found_nowhere, load_census, opened
 from urllib3 import HTTPResponse, PoolManager, Retry
 
 NUMBERS = itertools.count(1)
+# Entries of the ledger between two snapshots.
+SNAPSHOT_EVERY = 1000
 
 
 class Roaming(PoolManager):
@@ -306,17 +311,34 @@ def bodies_of_the_admin_api_are_signed_bounded_and_sealed(server):
     declined("XMinioAdminNoSuchUser", admin(server).user_info, "somebody")
 
 
+def snapshot(server):
+    """That of the ledger, from the runs of a server that is stopped, opened as src/ledger/seal.rs says."""
+    census, name = load_census(), b"raft/snapshot"
+    entry = opened(census, server)[0].table.get(bytes(8) + b"\x09" + name)
+    assert entry, "no snapshot was written"
+    record, key = entry[1:], census.derive_key("sarsen 2026-11-23 ledger records v1", census.find_secret(server.drives, server.variables))
+    return AES.new(key, AES.MODE_GCM, nonce=record[9:21]).update(name + record[:9]).decrypt_and_verify(record[21:-16], record[-16:])
+
+
 @check
 def users_outlive_a_restart_and_their_secrets_are_nowhere_in_clear():
     with Server(drives=1) as server:
         name, user = new_user(server, "readwrite", secret="canary-of-a-secret")
-        bucket = server.bucket(user)
+        admin(server).config_set("audit_webhook:a", {"enable": "off", "endpoint": "http://127.0.0.1:1", "auth_token": "canary-of-a-setting"})
+        bucket, canaries = server.bucket(user), (b"canary-of-a-secret", b"canary-of-a-setting")
         server.kill()
         server.start()
         user.put_object(Bucket=bucket, Key="k", Body=b"x")
         equal(json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the policies")
         files = [path for path in server.home.rglob("*") if path.is_file()]
         equal([str(path) for path in files if b"canary-of-a-secret" in path.read_bytes()], [], "files with the secret")
+        with ThreadPoolExecutor(8) as pool:
+            queries = [f"accessKey={name}&status=enabled"] * (SNAPSHOT_EVERY + 100)
+            equal(set(pool.map(lambda query: server.signed("PUT", "/minio/admin/v3/set-user-status", query=query)[0], queries)), {200}, "more entries")
+        server.stop()
+        state = snapshot(server)
+        equal([canary for canary in canaries if canary not in state], [], "secrets that the snapshot lacks")
+        found_nowhere(server, *canaries)
 
 
 @check
