@@ -5,15 +5,16 @@ import os
 import pathlib
 import shutil
 import signal
+import subprocess
 
 from authority import openssl
 from client_checks import client
-from harness import PASSWORD, Server, body, check, equal, refused, soon
+from harness import BINARY, PASSWORD, Server, body, check, equal, refused, soon
 from key_protocols import Kes
 from key_server_checks import MISSING, UNAVAILABLE, Node
 from key_servers import Bao
 from key_step_checks import ended_job
-from rewrap_checks import ALIAS, restart, static
+from rewrap_checks import ALIAS, ask, restart, static
 from sse_checks import CANARY, does_not_start, found_nowhere, memory
 
 
@@ -61,6 +62,12 @@ def kms_metrics_count_how_the_key_server_answers():
         def values():
             return [node.metric(f"minio_cluster_kms_{name}") for name in ("online", "request_success", "request_error", "request_failure")]
 
+        def told(what):
+            return ask(node, "GET", f"kms/v1/{what}")
+
+        def status(state):
+            return {"name": "vault-transit", "default-key-id": "main", "endpoints": {bao.url: state}}
+
         bao("POST", "transit/keys/main")
         node.use(node.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=bao.token()), SARSEN_KMS_CACHE_EXPIRY="5m", MINIO_PROMETHEUS_AUTH_TYPE="public")
         # The next probe is a minute away.
@@ -75,6 +82,14 @@ def kms_metrics_count_how_the_key_server_answers():
         bao.unseal()
         node.key("status")
         equal(values(), [1, 6, 1, 2], "one that succeeds")
+        equal(told("metrics"), {"kes_http_request_success": 6, "kes_http_request_error": 1, "kes_http_request_failure": 2}, "the same by the API")
+        equal(told("status"), status("online"), "the status")
+        bao("PUT", "sys/seal")
+        equal(told("status"), status("offline"), "that of a sealed one")
+        equal(told("version"), {"version": subprocess.check_output([BINARY, "--version"], text=True).split()[1]}, "the version")
+        routes = {"GET": "status metrics apis version key/list key/status", "POST": "key/create key/rotate"}
+        equal(sorted((api["Method"], api["Path"]) for api in told("apis")),
+              sorted((method, f"/v1/{path}") for method, paths in routes.items() for path in paths.split()), "the routes")
 
 
 class Overtaken(Kes):
