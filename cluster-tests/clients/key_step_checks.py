@@ -6,6 +6,8 @@ import itertools
 import signal
 
 from harness import KIB, USER, Server, body, check, equal
+from key_server_checks import Node
+from key_servers import Bao
 from rewrap_checks import ask, counts, last_word, static
 from root_checks import ROOT, rotate, works
 
@@ -79,6 +81,29 @@ def key_rotation_dies_at_every_step():
             read(server, objects, step)
             behind, failed, _ = ended_job(server)
             assert not failed and (behind == before or (behind == 0 and not ended)), f"after {step}, {behind} of {before} were behind"
+
+
+@check
+def key_rotation_in_openbao_dies_at_every_step():
+    """The key server rotates first: where the ledger never hears of that, a re-wrap must find all objects behind nevertheless."""
+    with Node() as node, Bao(node.tls) as bao:
+        bao("POST", "transit/keys/main")
+        node.use(node.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=bao.token()), SARSEN_KMS_CACHE_EXPIRY="5m", SARSEN_KMS_AUTO_ENCRYPTION="on")
+        objects, version, between = put(node, f"/{node.name}/k", KIB), 1, 0
+        # The first cut twice: a commit that is not the rotation's tends to meet it.
+        for step, ended in deaths(node, lambda: ask(node, "POST", "kms/v1/key/rotate"), CUTS[:1] + CUTS[::2]):
+            before, old, version = len(objects), version, bao("GET", "transit/keys/main")["data"]["latest_version"]
+            between += version > old and not ended
+            objects |= put(node, f"/{node.name}/{before}", KIB)
+            read(node, objects, step)
+            behind, failed, _ = ended_job(node)
+            assert not failed and behind >= before, f"after {step}, {behind} of {before} were behind"
+            # From the next start on, the versions before open nothing.
+            bao("POST", "transit/keys/main/config", min_decryption_version=version)
+        node.kill()
+        node.start()
+        read(node, objects, "the last re-wrap")
+        assert between, "it never died behind the key server's rotation"
 
 
 @check
