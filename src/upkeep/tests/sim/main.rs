@@ -43,8 +43,8 @@ const WORLDS: u64 = 500;
 const WRONG_MAX: usize = 20;
 /// More worlds than any mutant needs.
 const WORLDS_MAX: u64 = 10_000;
-/// Bytes of the heap that may outlast a world: what a process or a thread makes once.
-const LEFT_MAX: i64 = 16 << 10;
+/// Bytes of the heap that may outlast a world: what a process or a thread makes once, which is some 500.
+const LEFT_MAX: i64 = 2 << 10;
 /// `docs/soak.md` says what each of them found.
 const ONCE_WRONG: [u64; 14] = [
     134_154_788_678_073,
