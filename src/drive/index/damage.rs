@@ -68,28 +68,39 @@ fn check(path: &Path, meta: &RunMeta, model: &Model, access: Access) -> Result<(
     }
 }
 
-#[test]
-fn a_flip_of_any_byte_is_an_error_and_never_another_answer() {
-    let dir = TestDir::new("flip");
+/// Flips so many bits of each byte, one at a time.
+fn flips_are_errors(name: &str, model: &Model, bits: usize) {
+    let dir = TestDir::new(name);
     let path = dir.path(RunId(1));
-    let model = small_model();
-    let meta = write_model(&path, RunId(1), &model);
-    assert_eq!(check(&path, &meta, &model, Access::Scan), Ok(()));
-    assert_eq!(check(&path, &meta, &model, Access::Point), Ok(()));
+    let meta = write_model(&path, RunId(1), model);
+    assert_eq!(check(&path, &meta, model, Access::Scan), Ok(()));
+    assert_eq!(check(&path, &meta, model, Access::Point), Ok(()));
     let bytes = std::fs::read(&path).unwrap();
     let file = File::options().write(true).open(&path).unwrap();
     for (at, byte) in bytes.iter().enumerate() {
-        file.write_all_at(&[byte ^ (1 << (at % 8))], at as u64)
-            .unwrap();
-        let access = [Access::Scan, Access::Point][at % 2];
-        let found = check(&path, &meta, &model, access);
-        assert!(
-            matches!(found, Err(Error::Corrupt(_))),
-            "byte {at}: {found:?}"
-        );
+        for turn in at..at + bits {
+            file.write_all_at(&[byte ^ (1 << (turn % 8))], at as u64)
+                .unwrap();
+            let access = [Access::Scan, Access::Point][turn % 2];
+            let found = check(&path, &meta, model, access);
+            assert!(
+                matches!(found, Err(Error::Corrupt(_))),
+                "byte {at}: {found:?}"
+            );
+        }
         file.write_all_at(&[*byte], at as u64).unwrap();
     }
-    assert_eq!(check(&path, &meta, &model, Access::Scan), Ok(()));
+    assert_eq!(check(&path, &meta, model, Access::Scan), Ok(()));
+}
+
+#[test]
+fn a_flip_of_any_byte_is_an_error_and_never_another_answer() {
+    flips_are_errors("flip", &small_model(), 1);
+}
+
+#[test]
+fn a_flip_of_any_bit_of_a_short_run_is_an_error() {
+    flips_are_errors("bits", &small_model().into_iter().take(4).collect(), 8);
 }
 
 #[test]
