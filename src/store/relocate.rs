@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use quorum::Places;
 use tokio::time::{Instant, sleep};
-use types::{ByteRange, Epoch, Etag, Head, Kind, Order, Placed, Slot, VersionId};
+use types::{ByteRange, Epoch, Etag, Head, Order, Placed, Slot, VersionId};
 
 use crate::commit::Parcel;
 use crate::decide::decide;
@@ -118,7 +118,7 @@ impl Store {
             let ended = next.is_none();
             if let Some(group) = next
                 && let Some(register) = Register::from_bytes(&group.register)
-                && (is_alive(&group) || register.space() == Space::Uploads)
+                && (!group.is_buried() || register.space() == Space::Uploads)
                 && let Some(crossing) = self.crossing_of(set, &register)
             {
                 match (register.space(), group.is_gone()) {
@@ -236,15 +236,6 @@ impl Store {
 /// Whether a slot has to leave a set.
 fn leaves(set: &ErasureSet, lease: &Lease) -> bool {
     set.leaving.read().contains(lease.fence.slot)
-}
-
-/// Whether drives differ, or have a version that no tombstone on all of them takes away.
-fn is_alive(group: &Group) -> bool {
-    let is_gone = |head: &Head| {
-        let mut tombstones = group.heads().filter(|it| it.kind == Kind::Tombstone);
-        tombstones.any(|it| it.version == head.version && it.order >= head.order)
-    };
-    !group.agrees() || !group.heads().all(is_gone)
 }
 
 /// A version whose bytes are in the new home already, and the parts that it is made of.

@@ -1,5 +1,6 @@
 //! The union of what all drives of a set hold: a walk that finds what only one of them knows.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drive::{Register, Scan, ScanPage, Want};
@@ -66,6 +67,23 @@ impl Group {
         self.rows
             .iter()
             .all(|held| matches!(held, Held::Rows(rows) if rows.first().is_none_or(is_gone)))
+    }
+
+    /// Whether each version has the same tombstone for its newest row on all drives that answer. What that replaced, each drive
+    /// drops in its own time.
+    pub(crate) fn is_buried(&self) -> bool {
+        let mut first = None;
+        self.rows.iter().all(|held| match held {
+            Held::Away => true,
+            Held::Unreadable => false,
+            Held::Rows(rows) => {
+                let mut rows: Vec<&Head> = rows.iter().collect();
+                rows.sort_by_key(|head| (head.version, Reverse(head.order)));
+                rows.dedup_by_key(|head| head.version);
+                rows.iter().all(|head| head.kind == types::Kind::Tombstone)
+                    && *first.get_or_insert_with(|| rows.clone()) == rows
+            }
+        })
     }
 
     /// Everything that some drive holds.
