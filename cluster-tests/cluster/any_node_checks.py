@@ -184,7 +184,8 @@ def whoever_follows_one_node_hears_of_all(lab):
     events = connection.getresponse()
 
     def listen():
-        for line in events:
+        # Spaces keep the stream alive, and may be the last that comes.
+        for line in filter(bytes.strip, events):
             heard.add(json.loads(line)["nodename"])
 
     def all_heard():
