@@ -2,9 +2,11 @@
 
 import random
 import shutil
+from collections import Counter
+
 from botocore.exceptions import ClientError
 
-from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, sha256
+from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, sha256, shard_files, soon
 
 SIZES = [0, 1, 4 * KIB, 100 * KIB, 128 * KIB + 1, MIB, 2 * MIB + 333]
 
@@ -130,12 +132,14 @@ def flipped_shards_are_served_around_while_running():
     with Server() as server:
         bucket, want = fill(server, 40)
         dice = random.Random(1)
-        files = [path for drive in server.drives[:2] for path in (drive / "shards").rglob("*") if path.is_file()]
-        if not files:
-            raise AssertionError("no shard files to flip")
-        for path in files:
+        large = sum(item["Size"] > 128 * KIB for item in server.client().list_objects_v2(Bucket=bucket)["Contents"])
+        equal(large > 0, True, "shard files to flip")
+        # Those of what was replaced or deleted go after the answer, and the last drive may get its own as late.
+        soon("each drive has the files of what is left, and no others",
+             lambda: list(Counter(path.name for path in shard_files(*server.drives)).values()) == [4] * large)
+        for path, size in shard_files(*server.drives[:2]).items():
             with open(path, "r+b") as file:
-                place = dice.randrange(path.stat().st_size)
+                place = dice.randrange(size)
                 file.seek(place)
                 byte = file.read(1)[0]
                 file.seek(place)

@@ -13,7 +13,7 @@ import time
 
 from fault_checks import disks, logged, mount, readable, run, status_of, store
 from flip_checks import SCRUBBED, scrubbed, used
-from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, soon
+from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, shard_files, soon
 from repair_checks import PUBLIC, census, healed
 
 ORDER = "in order"
@@ -115,10 +115,6 @@ def forget(path):
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def shard_files(drive):
-    return [path for path in (drive / "shards").rglob("*") if path.is_file()]
-
-
 def segment(drive):
     """The segment of a drive's log that is written to."""
     return max((path for path in (drive / "index/log").glob("*.log") if used(path) > 4 * KIB), key=lambda path: path.name)
@@ -145,7 +141,7 @@ def what_a_disk_cannot_read_is_served_around_and_written_elsewhere():
         healed(server)
         log = segment(drive)
         # One shard file in the middle, or every row so far.
-        file = shard_files(drive)[0]
+        file = min(shard_files(drive))
         for path, size in ((file, 8 * KIB), (log, used(log) - 4 * KIB)):
             mended, at = server.metric("minio_heal_objects_heal_total"), disk.where(path) + 4 * KIB
             disk.set(f"reads {at} {at + size}")

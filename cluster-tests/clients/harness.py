@@ -300,9 +300,26 @@ def tree(home, files, seed):
     return written
 
 
+def of_files(home, read):
+    """What `read` finds of each file below a directory. A server may remove one at any time after it was listed."""
+    for path in home.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file():
+                yield path, read(path)
+
+
+def shard_files(*drives):
+    """The size of each, by its path."""
+    return {path: status.st_size for drive in drives for path, status in of_files(drive / "shards", os.stat)}
+
+
+def holding(home, secret):
+    """The files below a directory in which these bytes are."""
+    return [str(path) for path, content in of_files(home, pathlib.Path.read_bytes) if secret in content]
+
+
 def read_tree(home):
-    return {str(path.relative_to(home)): path.read_bytes()
-            for path in home.rglob("*") if path.is_file()}
+    return {str(path.relative_to(home)): content for path, content in of_files(home, pathlib.Path.read_bytes)}
 
 
 def same_tree(got, want, what):

@@ -9,7 +9,7 @@ import time
 import zlib
 
 from boto3.s3.transfer import TransferConfig
-from harness import MIB, Server, body, check, equal, refused
+from harness import MIB, Server, body, check, equal, refused, shard_files
 
 PART = 5 * MIB
 
@@ -166,7 +166,7 @@ def an_aborted_upload_is_gone_and_frees_its_space(server):
 
 
 def stored(server):
-    return sum(path.stat().st_size for drive in server.drives for path in (drive / "shards").rglob("*") if path.is_file())
+    return sum(shard_files(*server.drives).values())
 
 
 @check
@@ -306,14 +306,13 @@ def uploads_that_nobody_ends_are_given_up():
         upload = begin(s3, bucket, "k")
         done = send(s3, bucket, "k", upload, {1: body("stale", MIB)})
         finish(s3, bucket, "whole", quick := begin(s3, bucket, "whole"), send(s3, bucket, "whole", quick, {1: b"in time"}))
-        files = sum(1 for drive in server.drives for path in (drive / "shards").rglob("*") if path.is_file())
-        equal(files >= 4, True, "a part has files")
+        equal(len(shard_files(*server.drives)) >= 4, True, "a part has files")
         deadline = time.monotonic() + 20
         while "Uploads" in s3.list_multipart_uploads(Bucket=bucket):
             equal(time.monotonic() < deadline, True, "given up in time")
             time.sleep(0.2)
         refused("NoSuchUpload", finish, s3, bucket, "k", upload, done)
-        while any(path.stat().st_size > MIB // 4 for drive in server.drives for path in (drive / "shards").rglob("*") if path.is_file()):
+        while any(size > MIB // 4 for size in shard_files(*server.drives).values()):
             equal(time.monotonic() < deadline, True, "its files are gone in time")
             time.sleep(0.2)
         equal(s3.get_object(Bucket=bucket, Key="whole")["Body"].read(), b"in time", "what was ended")

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from botocore.exceptions import ClientError
 
-from harness import KIB, MIB, NO_RETRIES, body, check, equal, refused
+from harness import KIB, MIB, NO_RETRIES, body, check, equal, refused, shard_files
 
 RACERS, ROUNDS = 16, 20
 
@@ -105,7 +105,7 @@ def readers_read_to_the_end_what_is_replaced_or_deleted(server):
     s3 = server.client()
 
     def files():
-        return {path for drive in server.drives for path in (drive / "shards").rglob("*") if path.is_file()}
+        return set(shard_files(*server.drives))
 
     bucket, old, new, before = server.bucket(s3), body("old", 24 * MIB), body("new", 24 * MIB), files()
     s3.put_object(Bucket=bucket, Key="k", Body=old)

@@ -17,7 +17,7 @@ import boto3
 from botocore.config import Config
 from Crypto.Cipher import AES
 
-from harness import KIB, MIB, PASSWORD, REGION, ROOT, USER, Server, body, check, equal, refused
+from harness import KIB, MIB, PASSWORD, REGION, ROOT, USER, Server, body, check, equal, holding, refused
 from tls_checks import TlsServer, certify
 
 KEY, OTHER = b"k" * 32, b"o" * 32
@@ -304,10 +304,9 @@ def start_without(server, words):
 
 
 def found_nowhere(server, *secrets, below=None):
-    for path in (path for home in below or [server.home] for path in home.rglob("*") if path.is_file()):
-        content = path.read_bytes()
+    for home in below or [server.home]:
         for secret in secrets:
-            equal(secret in content, False, f"{secret} in {path}")
+            equal(holding(home, secret), [], f"files with {secret}")
 
 
 @check

@@ -8,7 +8,7 @@ import os
 import random
 import shutil
 
-from harness import KIB, MIB, Server, body, check, equal, soon
+from harness import KIB, MIB, Server, body, check, equal, shard_files, soon
 from repair_checks import PUBLIC, healed
 
 # In front of a shard file's first byte of data: its header, and the hash of a frame. And a package with its tag.
@@ -22,7 +22,7 @@ def sliced(count, every):
 
 
 def files(drive):
-    return {path for path in (drive / "shards").rglob("*") if path.is_file()}
+    return set(shard_files(drive))
 
 
 def overwrite(path, content):
