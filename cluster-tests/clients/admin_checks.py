@@ -6,7 +6,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from Crypto.Cipher import AES
-from harness import PASSWORD, SECRET, USER, Server, body, check, equal, holding, refused
+from harness import PASSWORD, SECRET, USER, Server, body, check, equal, refused
 from minio.credentials import StaticProvider
 from minio.crypto import decrypt
 from minio.error import MinioAdminException
@@ -330,7 +330,7 @@ def users_outlive_a_restart_and_their_secrets_are_nowhere_in_clear():
         server.start()
         user.put_object(Bucket=bucket, Key="k", Body=b"x")
         equal(json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the policies")
-        equal(holding(server.home, b"canary-of-a-secret"), [], "files with the secret")
+        found_nowhere(server, b"canary-of-a-secret")
         with ThreadPoolExecutor(8) as pool:
             queries = [f"accessKey={name}&status=enabled"] * (SNAPSHOT_EVERY + 100)
             equal(set(pool.map(lambda query: server.signed("PUT", "/minio/admin/v3/set-user-status", query=query)[0], queries)), {200}, "more entries")

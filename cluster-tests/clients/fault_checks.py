@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 
 from admin_checks import admin
 from client_checks import client
-from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, refused, soon
+from harness import KIB, MIB, NO_RETRIES, Server, body, check, equal, refused, shard_files, soon
 from pool_checks import order, settled
 from repair_checks import PUBLIC
 
@@ -76,10 +76,6 @@ def store(s3, bucket, prefix, count=6):
     return keys
 
 
-def shards(drive):
-    return sum(len(files) for _, _, files in os.walk(drive / "shards"))
-
-
 @check
 def one_full_drive_is_passed_over_and_comes_back():
     with disks(1) as server, server:
@@ -95,9 +91,9 @@ def one_full_drive_is_passed_over_and_comes_back():
         del keys["before/1"]
         run(f"rm {full}/fill*")
         soon("space is told", lambda: logged(server, "full=false"))
-        before = shards(full)
+        before = len(shard_files(full))
         keys |= store(s3, bucket, "after")
-        equal(shards(full) > before, True, "it takes bytes again")
+        equal(len(shard_files(full)) > before, True, "it takes bytes again")
         readable(s3, bucket, keys, "space again")
 
 
@@ -328,7 +324,7 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
         return int(re.search(r"(\d+) of 1024", order(server, "status"))[1])
 
     def files():
-        return [{name for drive in pool.glob("drive*") for _, _, names in os.walk(drive / "shards") for name in names} for pool in pools]
+        return [{path.name for path in shard_files(*pool.glob("drive*"))} for pool in pools]
 
     try:
         for pool in pools:

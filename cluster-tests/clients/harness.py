@@ -313,13 +313,9 @@ def shard_files(*drives):
     return {path: status.st_size for drive in drives for path, status in of_files(drive / "shards", os.stat)}
 
 
-def holding(home, secret):
-    """The files below a directory in which these bytes are."""
-    return [str(path) for path, content in of_files(home, pathlib.Path.read_bytes) if secret in content]
-
-
 def read_tree(home):
-    return {str(path.relative_to(home)): content for path, content in of_files(home, pathlib.Path.read_bytes)}
+    return {str(path.relative_to(home)): path.read_bytes()
+            for path in home.rglob("*") if path.is_file()}
 
 
 def same_tree(got, want, what):

@@ -7,7 +7,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import (BINARY, KIB, MIB, PASSWORD, USER, Server, body, check, equal, read_tree, refused, same_tree,
+from harness import (BINARY, KIB, MIB, PASSWORD, USER, Server, body, check, equal, read_tree, refused, same_tree, shard_files,
                      soon, tree)
 from repair_checks import PUBLIC, census, empty, healed
 
@@ -90,11 +90,6 @@ def settled(server, seconds=120):
     soon("all keys are in their new pools", lambda: server.metric("sarsen_slots_moving") == 0, seconds)
 
 
-def shards(drives):
-    """Shard files on some drives."""
-    return sum(len(files) for drive in drives for _, _, files in os.walk(drive / "shards"))
-
-
 @check
 def a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
     with Server(pools=(4,), variables=PUBLIC) as server:
@@ -125,7 +120,7 @@ def a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
                 writer.result()
         stored |= written
         same(s3, bucket, stored, "moved")
-        if not shards(new):
+        if not shard_files(*new):
             raise AssertionError("the new pool has nothing")
         healed(server)
         server.stop()

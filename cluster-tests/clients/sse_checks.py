@@ -17,7 +17,7 @@ import boto3
 from botocore.config import Config
 from Crypto.Cipher import AES
 
-from harness import KIB, MIB, PASSWORD, REGION, ROOT, USER, Server, body, check, equal, holding, refused
+from harness import KIB, MIB, PASSWORD, REGION, ROOT, USER, Server, body, check, equal, of_files, refused
 from tls_checks import TlsServer, certify
 
 KEY, OTHER = b"k" * 32, b"o" * 32
@@ -305,8 +305,9 @@ def start_without(server, words):
 
 def found_nowhere(server, *secrets, below=None):
     for home in below or [server.home]:
-        for secret in secrets:
-            equal(holding(home, secret), [], f"files with {secret}")
+        for path, content in of_files(home, lambda path: path.read_bytes()):
+            for secret in secrets:
+                equal(secret in content, False, f"{secret} in {path}")
 
 
 @check

@@ -5,10 +5,11 @@ import json
 import boto3
 from admin_checks import SECRET, admin, declined, key_of, new_user, policy, statement
 from botocore.config import Config
-from harness import MIB, PASSWORD, REGION, USER, Server, body, check, equal, holding, mac, refused, sha256, sign, signing_key
+from harness import MIB, PASSWORD, REGION, USER, Server, body, check, equal, mac, refused, sha256, sign, signing_key
 from minio import Minio
 from minio.credentials import AssumeRoleProvider, StaticProvider
 from minio.minioadmin import MinioAdmin
+from sse_checks import found_nowhere
 
 # What boto3 wants to be told, and nobody here looks at.
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "check"}
@@ -159,7 +160,7 @@ def sessions_outlive_a_kill_and_count_in_one_deployment_alone():
         for session in sessions:
             server.client(**session).list_buckets()
             refused("InvalidTokenId", stranger.client(**session).list_buckets)
-            equal(holding(server.home, session["secret"].encode()), [], "files with the secret of a session")
+            found_nowhere(server, session["secret"].encode())
 
 
 @check
