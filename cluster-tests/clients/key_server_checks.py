@@ -5,6 +5,7 @@ OpenBao is real and AWS is moto; the others are the stand-ins of `key_protocols`
 
 import base64
 import hashlib
+import os
 import http.client
 import itertools
 import json
@@ -227,6 +228,12 @@ def key_server_answers_are_wiped_from_memory():
         reference, context = next(one[81:].decode() for one in wrapped if one[81:].startswith(b"vault:")), hashlib.sha256(place).digest()
         unwrapped = bao("POST", "transit/decrypt/main", ciphertext=reference, context=base64.b64encode(context).decode())["data"]["plaintext"]
         secrets = {"master": bao("GET", "secret/data/sarsen/main")["data"]["data"]["keys"], "unwrapped": unwrapped}
+        # Versions that nothing needs make an answer that fills large buffers, and the last one is the key again.
+        versions = [secrets["master"], *(base64.b64encode(os.urandom(32)).decode() for _ in range(2000)), secrets["master"]]
+        bao("POST", "secret/data/sarsen/main", data={"keys": ",".join(versions)})
+        secrets |= {f"version {number}": versions[number] for number in range(1, 2000, 100)}
+        # Or jemalloc would give them back to the kernel, wiped or not, before they are looked at.
+        node.variables["_RJEM_MALLOC_CONF"] = "dirty_decay_ms:-1"
         node.start()
         node.works()
         bao.kill()

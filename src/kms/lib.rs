@@ -5,6 +5,7 @@
 mod error;
 mod keyring;
 mod server;
+mod traceless;
 
 pub use error::Error;
 pub use keyring::{
@@ -14,3 +15,4 @@ pub use server::{
     AwsConfig, AwsCredentials, AwsLogin, AzureLogin, ClientCertificate, Credential, GcpLogin,
     Generated, KeyServer, ServerConfig, Service, ServiceAccount, VaultConfig, VaultLogin,
 };
+pub use traceless::handles_keys;

@@ -1,7 +1,8 @@
 //! Where memory comes from: jemalloc, since a request takes some hundred small pieces, in whichever thread it is at the time.
 //!
-//! Small pieces are wiped when they are given back. Keys pass through buffers of hyper, rustls and parsers, which wipe nothing
-//! and cannot be told to (decision 0022). This file holds `unsafe` because no allocator can be written without it.
+//! Small pieces are wiped when they are given back, and all that served a call to a key server. Keys pass through buffers of
+//! hyper, rustls and parsers, which wipe nothing and cannot be told to (decision 0022). This file holds `unsafe` because no
+//! allocator can be written without it.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -11,7 +12,11 @@ use tikv_jemallocator::Jemalloc;
 /// Pieces from this size on stay as they are: the records of TLS, and what holds the bytes of objects.
 const UNWIPED: usize = 16 << 10;
 
-/// An allocator that wipes small pieces before it gives them to the one below.
+fn may_hold_keys(layout: Layout) -> bool {
+    layout.size() < UNWIPED || kms::handles_keys()
+}
+
+/// An allocator that wipes what may hold keys before it gives it to the one below.
 pub struct Wiping<A = Jemalloc>(A);
 
 impl Wiping {
@@ -32,7 +37,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Wiping<A> {
     }
 
     unsafe fn dealloc(&self, piece: *mut u8, layout: Layout) {
-        if layout.size() < UNWIPED {
+        if may_hold_keys(layout) {
             // SAFETY: the piece has that size, and is the caller's until it is given back.
             unsafe { piece.write_bytes(0, layout.size()) };
             std::hint::black_box(piece);
@@ -45,7 +50,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Wiping<A> {
         // SAFETY: the caller promises that `size` makes a layout with that alignment. The new piece is another one than the
         // old, and both hold what is copied.
         unsafe {
-            if layout.size() >= UNWIPED {
+            if !may_hold_keys(layout) {
                 return self.0.realloc(piece, layout, size);
             }
             let new = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));

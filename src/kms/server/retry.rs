@@ -1,17 +1,14 @@
-//! What all calls share: a checked name, retries, a deadline, and a stack that is wiped.
+//! What all calls share: a checked name, retries, a deadline, and no trace of keys.
 
-use std::future::poll_fn;
-use std::hint::black_box;
-use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use seal::OuterKey;
 use tokio::time::{sleep, timeout};
-use zeroize::zeroize_stack;
 
 use super::{Api, Generated, KeyServer, Name, ServerConfig};
 use crate::Error;
+use crate::traceless::Traceless;
 
 /// For a whole call, with its logins and retries.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -19,8 +16,6 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const BACKOFF: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
 /// A change that got no answer may have happened all the same.
 const NO_RETRY: &[Duration] = &[];
-/// More than a call uses of a stack.
-const STACK_WIPED: usize = 64 << 10;
 
 /// Makes a [`KeyServer`] of an [`Api`].
 pub(super) struct Retrying {
@@ -100,12 +95,6 @@ where
         }
     };
     let late = |_| Error::Unavailable(format!("no answer within {DEADLINE:?}"));
-    // Keys are parsed, decoded and moved there. As `dyn`, lest that be done in this function's own part of it.
-    let mut attempts: Pin<&mut (dyn Future<Output = _> + Send)> = pin!(timeout(DEADLINE, attempts));
-    let wiping = poll_fn(|context| {
-        let polled = black_box(&mut attempts).as_mut().poll(context);
-        zeroize_stack::<STACK_WIPED>();
-        polled
-    });
-    wiping.await.map_err(late)?
+    let in_time = Traceless::new(timeout(DEADLINE, attempts));
+    in_time.await.map_err(late)?
 }

@@ -11,13 +11,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::message::{Request, Response};
 use crate::Error;
+use crate::traceless::Connections;
 
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Leaves time for another endpoint before the deadline of the call.
@@ -40,7 +40,7 @@ impl Transport {
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_WAIT));
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let client = Client::builder(TokioExecutor::new())
+        let client = Client::builder(Connections)
             .pool_max_idle_per_host(0)
             .build(connector.https_or_http().enable_http1().wrap_connector(tcp));
         Self {

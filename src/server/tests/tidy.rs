@@ -32,8 +32,9 @@ const UNSAFE_FILES: [&str; 4] = [
     "src/server/memory.rs",
     "src/upkeep/tests/sim/entropy.rs",
 ];
-/// The files that may hold what belongs to a thread: for tests alone.
-const THREAD_FILES: [&str; 3] = [
+/// The files that may hold what belongs to a thread: one for the allocator (decision 0022), the others for tests alone.
+const THREAD_FILES: [&str; 4] = [
+    "src/kms/traceless.rs",
     "src/quorum/left_out.rs",
     "src/seal/recorder.rs",
     "src/upkeep/tests/sim/entropy.rs",

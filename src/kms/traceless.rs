@@ -1,0 +1,89 @@
+//! Work that leaves no key behind, on the stack or in memory that it gives back (decision 0022).
+
+use std::cell::Cell;
+use std::hint::black_box;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use hyper::rt::Executor;
+use zeroize::zeroize_stack;
+
+/// More than a call uses of a stack.
+const STACK_WIPED: usize = 64 << 10;
+
+thread_local! {
+    static HANDLES_KEYS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread talks to a key server right now. An allocator that wipes asks it: nothing else reaches the buffers
+/// of libraries.
+pub fn handles_keys() -> bool {
+    HANDLES_KEYS.get()
+}
+
+/// A future that is polled and dropped while [`handles_keys`] holds. As `dyn`, lest its work be done in the caller's own
+/// part of the stack.
+pub(crate) struct Traceless<'a, T>(Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>);
+
+impl<'a, T> Traceless<'a, T> {
+    pub(crate) fn new(work: impl Future<Output = T> + Send + 'a) -> Self {
+        Self(Some(Box::pin(work)))
+    }
+}
+
+impl<T> Future for Traceless<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let work = black_box(self.0.as_mut());
+        with_keys(|| work.map_or(Poll::Pending, |work| work.as_mut().poll(context)))
+    }
+}
+
+impl<T> Drop for Traceless<'_, T> {
+    fn drop(&mut self) {
+        with_keys(|| self.0 = None);
+    }
+}
+
+fn with_keys<T>(work: impl FnOnce() -> T) -> T {
+    let before = HANDLES_KEYS.replace(true);
+    let done = work();
+    HANDLES_KEYS.set(before);
+    zeroize_stack::<STACK_WIPED>();
+    done
+}
+
+/// Runs the connections of hyper so, which are tasks of their own.
+#[derive(Clone)]
+pub(crate) struct Connections;
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Connections {
+    fn execute(&self, connection: F) {
+        tokio::spawn(Traceless::new(connection));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+
+    struct Telling(Sender<bool>);
+
+    impl Drop for Telling {
+        fn drop(&mut self) {
+            self.0.send(handles_keys()).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn work_is_marked_while_it_runs_and_when_it_is_given_up() {
+        assert!(Traceless::new(async { handles_keys() }).await);
+        let (tell, told) = channel();
+        let held = Telling(tell);
+        drop(Traceless::new(async { drop(held) }));
+        assert_eq!((told.try_recv(), handles_keys()), (Ok(true), false));
+    }
+}
