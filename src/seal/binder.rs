@@ -3,12 +3,11 @@
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use subtle::ConstantTimeEq;
 use types::{Head, Order, VersionId};
 
 use crate::SealError;
 use crate::envelope::commitment_of;
-use crate::key::{Purpose, derive};
+use crate::key::{Purpose, derive, same};
 use crate::stream::Run;
 
 /// The first half of an HMAC-SHA-256.
@@ -52,7 +51,6 @@ impl Binder {
         envelope: &[u8],
         runs: impl Iterator<Item = Run>,
     ) -> Result<(), SealError> {
-        let holds = self.bind(head, envelope, runs).ct_eq(binding);
-        bool::from(holds).then_some(()).ok_or(SealError)
+        same(&self.bind(head, envelope, runs), binding)
     }
 }

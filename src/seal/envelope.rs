@@ -1,12 +1,11 @@
 //! The envelope of an object's key.
 
 use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
 use types::{BucketId, DeploymentId, ObjectKey};
 use zeroize::Zeroizing;
 
 use crate::SealError;
-use crate::key::{Cipher, DataKey, OuterKey, Purpose, commit_to};
+use crate::key::{Cipher, DataKey, OuterKey, Purpose, commit_to, same};
 
 const FORMAT: u8 = 1;
 const LEN: usize = 2 + 32 + 32 + 48;
@@ -191,11 +190,8 @@ impl Envelope {
         let cipher = self.cipher(outer, context);
         cipher.open([0; 12], &self.aad(), &mut key[..], self.tag)?;
         // GCM alone would let somebody make an envelope that two keys open, each to another data key.
-        let commitment = commit_to(&key);
-        match bool::from(commitment.ct_eq(&self.commitment)) {
-            true => Ok(DataKey(key)),
-            false => Err(SealError),
-        }
+        same(&commit_to(&key), &self.commitment)?;
+        Ok(DataKey(key))
     }
 
     /// Whose key opens it.

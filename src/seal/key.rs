@@ -1,9 +1,9 @@
 //! Keys, and what is derived from them (HKDF with SHA-256, RFC 5869).
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hkdf::Hkdf;
 use sha2::Sha256;
-use subtle::ConstantTimeEq;
 use zeroize::{Zeroizing, zeroize_stack};
 
 use crate::SealError;
@@ -72,6 +72,11 @@ pub(crate) fn commit_to(key: &[u8; 32]) -> [u8; 32] {
     let mut commitment = [0; 32];
     without_trace(|| Purpose::Commit.derive(key, &[], &mut commitment));
     commitment
+}
+
+/// Compares in constant time.
+pub(crate) fn same(one: &[u8], other: &[u8]) -> Result<(), SealError> {
+    verify_slices_are_equal(one, other).map_err(|_| SealError)
 }
 
 /// Does something with keys, and wipes the stack that it used: libraries leave copies there.
@@ -171,7 +176,7 @@ impl OuterKey {
 
 impl PartialEq for OuterKey {
     fn eq(&self, other: &Self) -> bool {
-        self.0.ct_eq(&**other.0).into()
+        same(&self.0[..], &other.0[..]).is_ok()
     }
 }
 
