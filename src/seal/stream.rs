@@ -132,6 +132,9 @@ impl Sealing {
         let Some(packages) = &mut self.packages else {
             return piece.is_empty().then_some(None).ok_or(SealError);
         };
+        // With room for a tag, or it would be moved to get one.
+        let lacking = packages.len() + TAG_LEN - self.package.len();
+        self.package.reserve(lacking);
         if !fill(&mut self.package, piece, packages.len()) {
             return Ok(None);
         }
@@ -152,7 +155,8 @@ pub struct Opening {
     key: DataKey,
     runs: std::vec::IntoIter<(Run, ByteRange)>,
     run: Option<(Packages, ByteRange)>,
-    package: BytesMut,
+    /// Between two pieces: the begin of a package.
+    buffer: BytesMut,
 }
 
 impl Opening {
@@ -165,48 +169,55 @@ impl Opening {
             key: key.clone(),
             runs: cuts.into_iter(),
             run: None,
-            package: BytesMut::new(),
+            buffer: BytesMut::new(),
         }
     }
 
-    /// Takes from the front of `piece` what the next package still lacks, and returns what the range has of that once it is
-    /// whole and true.
-    pub fn next(&mut self, piece: &mut Bytes) -> Result<Option<Bytes>, SealError> {
-        if self.run.is_none() {
-            self.run = self.runs.next().map(|(run, cut)| {
-                let mut packages = Packages::new(&self.key, &run);
-                packages.next = cut.start / PACKAGE_LEN;
-                (packages, cut)
-            });
+    /// Takes the next sealed bytes, and returns what the range has of all packages that they make whole, if each is true. In
+    /// one piece, since each piece may cost a write to the client.
+    pub fn next(&mut self, mut piece: Bytes) -> Result<Bytes, SealError> {
+        let mut opened = 0;
+        while !piece.is_empty() {
+            if self.run.is_none() {
+                self.run = self.runs.next().map(|(run, cut)| {
+                    let mut packages = Packages::new(&self.key, &run);
+                    packages.next = cut.start / PACKAGE_LEN;
+                    (packages, cut)
+                });
+            }
+            let (packages, cut) = self.run.as_mut().ok_or(SealError)?;
+            let (at, end) = (packages.range(), opened + packages.len() + TAG_LEN);
+            if opened == 0 {
+                self.buffer
+                    .reserve(piece.len().max(end - self.buffer.len()));
+            }
+            if !fill(&mut self.buffer, &mut piece, end) {
+                break;
+            }
+            let package = self.buffer.get_mut(opened..).ok_or(SealError)?;
+            let (text, tag) = package.split_last_chunk_mut().ok_or(SealError)?;
+            packages.cipher.open(packages.nonce()?, &[], text, *tag)?;
+            packages.next += 1;
+            let within = |bound: u64| {
+                usize::try_from(bound.clamp(at.start, at.end) - at.start).map_err(|_| SealError)
+            };
+            self.buffer.truncate(opened + within(cut.end)?);
+            // Only the first package of a range begins before it.
+            self.buffer.advance(within(cut.start)?);
+            opened = self.buffer.len();
+            if at.end >= cut.end {
+                self.run = None;
+            }
         }
-        let Some((packages, cut)) = &mut self.run else {
-            return piece.is_empty().then_some(None).ok_or(SealError);
-        };
-        let (at, len) = (packages.range(), packages.len());
-        if !fill(&mut self.package, piece, len + TAG_LEN) {
-            return Ok(None);
-        }
-        let (text, tag) = self.package.split_last_chunk_mut().ok_or(SealError)?;
-        packages.cipher.open(packages.nonce()?, &[], text, *tag)?;
-        packages.next += 1;
-        let mut opened = self.package.split().freeze();
-        let within = |bound: u64| usize::try_from(bound.clamp(at.start, at.end) - at.start);
-        opened.truncate(within(cut.end).map_err(|_| SealError)?);
-        opened.advance(within(cut.start).map_err(|_| SealError)?);
-        if at.end >= cut.end {
-            self.run = None;
-        }
-        Ok(Some(opened))
+        Ok(self.buffer.split_to(opened).freeze())
     }
 }
 
 /// Moves bytes from the front of a piece until there are `len`, and says whether there are.
-fn fill(package: &mut BytesMut, piece: &mut Bytes, len: usize) -> bool {
-    // With room for a tag, or it would be moved to get one.
-    package.reserve(len + TAG_LEN - package.len());
-    let taken = piece.split_to(piece.len().min(len - package.len()));
-    package.extend_from_slice(&taken);
-    package.len() == len
+fn fill(buffer: &mut BytesMut, piece: &mut Bytes, len: usize) -> bool {
+    let taken = piece.split_to(piece.len().min(len - buffer.len()));
+    buffer.extend_from_slice(&taken);
+    buffer.len() == len
 }
 
 #[cfg(test)]
@@ -257,10 +268,7 @@ mod tests {
         let mut opening = Opening::new(&key(), runs, range);
         let mut opened = Vec::new();
         for piece in sealed.chunks(pieces) {
-            let mut piece = Bytes::copy_from_slice(piece);
-            while !piece.is_empty() {
-                opened.extend(opening.next(&mut piece)?.into_iter().flatten());
-            }
+            opened.extend(opening.next(Bytes::copy_from_slice(piece))?);
         }
         Ok(opened)
     }
@@ -274,7 +282,7 @@ mod tests {
                 1..4,
             ),
             ends in any::<(u64, u64)>(),
-            pieces in 1_000..100_000usize,
+            pieces in 1_000..400_000usize,
         ) {
             let (runs, plain) = object(&sizes);
             let sealed = seal(&runs, &plain, pieces);

@@ -325,6 +325,16 @@ impl Found {
         })
     }
 
+    /// The bytes of a range, if they came with the rows. They are not proven: that is left to the caller.
+    pub fn at_hand(&self, range: ByteRange) -> Option<Vec<Bytes>> {
+        match &self.properties.extents[..] {
+            [extent] if extent.placed == Placed::Inline => {
+                Some(slice(inline::unproven(extent, &self.frames)?, range))
+            }
+            _ => None,
+        }
+    }
+
     /// The bytes of a range within one extent.
     fn extent(
         self: Arc<Self>,
@@ -334,11 +344,6 @@ impl Found {
         proof: Proof,
     ) -> stream::BoxStream<'static, Result<Bytes, Error>> {
         if extent.placed == Placed::Inline {
-            let unproven =
-                (proof == Proof::Caller).then(|| inline::unproven(&extent, &self.frames));
-            if let Some(pieces) = unproven.flatten() {
-                return stream::iter(slice(pieces, range)).map(Ok).boxed();
-            }
             let read = async move {
                 inline::read(
                     &self.set,

@@ -101,12 +101,11 @@ impl Client {
         let (_, data_key) = self.open(number, of);
         let runs: Vec<Run> = of.extents.iter().map(Extent::run).collect();
         let mut opening = Opening::new(&data_key, &runs, ByteRange::whole(u64::MAX));
-        let (mut rest, mut plain) = (Bytes::from(stored), Vec::<u8>::new());
-        while !rest.is_empty() {
-            let package = opening.next(&mut rest).expect("a package opens");
-            plain.extend_from_slice(&package.expect("a package is whole"));
-        }
-        plain
+        let (len, plain) = (stored.len() as u64, opening.next(stored.into()));
+        let plain = plain.expect("each package opens");
+        let sealed: u64 = runs.iter().map(|run| seal::sealed_len(run.size)).sum();
+        assert_eq!(len, sealed, "each package is whole");
+        plain.into()
     }
 
     /// Gives the current version another envelope, of which no reader may notice anything.
