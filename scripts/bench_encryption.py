@@ -10,8 +10,8 @@ import subprocess
 KIB, MIB = 1 << 10, 1 << 20
 # Size, clients, and the share of the plain rate that is wanted.
 CASES = [(4 * KIB, 64, 0.9), (64 * MIB, 1, 0.85), (64 * MIB, 4, 0.85)]
-# Rounds of small objects are short, and differ by more than what is looked for: there are so many times as many.
-SMALL_ROUNDS = 5
+# Rounds of small objects differ by more than what is looked for, long ones as much as short ones: so there are many times as many, of half a second.
+SMALL_ROUNDS, SMALL_AMOUNT = 12, ["--seconds", 0.5]
 NAMES = {"plain": "off", "sealed": "on"}
 
 
@@ -22,10 +22,11 @@ def measure(bench, options, servers, results):
             server.run("put", size, clients, "set-", "--ops", keys)
             server.run("get", size, clients, "set-", "--keys", keys, "--ops", 4 * keys)
         for op, prefix, more in (("get", "set-", ["--keys", keys]), ("put", "new-", [])):
-            for number in range(options.rounds * (1 if size > MIB else SMALL_ROUNDS)):
+            times, amount = (1, bench.amount(options, op, size, clients)) if size > MIB else (SMALL_ROUNDS, SMALL_AMOUNT)
+            for number in range(options.rounds * times):
                 for name in sorted(servers, reverse=number % 2):
                     os.sync()
-                    report = servers[name].run(op, size, clients, prefix, *more, *bench.amount(options, op, size, clients))
+                    report = servers[name].run(op, size, clients, prefix, *more, *amount)
                     results.add((op, size, clients), name, report)
 
 
@@ -36,17 +37,20 @@ def table(bench, results, tls):
             plain, sealed = (results.median(row, name, field) for name in NAMES)
             # Disk and machine change their pace within a run: each round is held against its neighbour in time.
             pairs = zip(*(results.rows[row][name] for name in NAMES))
-            low, ratio, high = statistics.quantiles([one[field] / other[field] for other, one in pairs], method="inclusive")
+            ratios = [one[field] / other[field] for other, one in pairs]
+            low, ratio, high = statistics.quantiles(ratios, method="inclusive")
+            # The standard error of a median, were the ratios normal and independent.
+            error = 0.93 * (high - low) / len(ratios) ** 0.5
             cpu = " / ".join(bench.number(results.median(row, name, "server_cpu_us")) for name in NAMES)
             word = "errors" if any(results.errors(row, name) for name in NAMES) else bench.verdict(ratio, target, True)
             print(f"| {op.upper()} | {bench.SIZES[size]} | {clients} | {'on' if tls else 'off'} | {bench.number(plain)} | {bench.number(sealed)} | "
-                  f"{ratio:.2f} | {low:.2f} to {high:.2f} | ≥ {target} | {word} | {cpu} |", flush=True)
+                  f"{ratio:.3f} ± {error:.3f} | {low:.2f} to {high:.2f} | ≥ {target} | {word} | {cpu} |", flush=True)
 
 
 def main(bench, arguments):
     parser = argparse.ArgumentParser(prog="bench encryption", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=9, help="two at least")
-    parser.add_argument("--quick", action="store_true", help="shorter rounds")
+    parser.add_argument("--rounds", type=int, default=15, help="two at least")
+    parser.add_argument("--quick", action="store_true", help="shorter rounds of large objects")
     parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench", help="below which the data goes")
     parser.set_defaults(no_sarsen=False, no_weed=True)
