@@ -5,10 +5,10 @@ OpenBao is real and AWS is moto; the others are the stand-ins of `key_protocols`
 
 import base64
 import hashlib
-import os
 import http.client
 import itertools
 import json
+import os
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -47,11 +47,18 @@ impl<T> Drop for Traceless<'_, T> {
 }
 
 fn with_keys<T>(work: impl FnOnce() -> T) -> T {
-    let before = HANDLES_KEYS.replace(true);
-    let done = work();
-    HANDLES_KEYS.set(before);
-    zeroize_stack::<STACK_WIPED>();
-    done
+    /// After a panic, too: the thread goes on with other work.
+    struct Restore(bool);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            HANDLES_KEYS.set(self.0);
+            zeroize_stack::<STACK_WIPED>();
+        }
+    }
+
+    let _restore = Restore(HANDLES_KEYS.replace(true));
+    work()
 }
 
 /// Runs the connections of hyper so, which are tasks of their own.
@@ -85,5 +92,7 @@ mod tests {
         let held = Telling(tell);
         drop(Traceless::new(async { drop(held) }));
         assert_eq!((told.try_recv(), handles_keys()), (Ok(true), false));
+        assert!(std::panic::catch_unwind(|| with_keys(|| panic!("on purpose"))).is_err());
+        assert!(!handles_keys());
     }
 }
