@@ -1,6 +1,7 @@
 """What is written to the directories that a server is given: nothing beside foreign files, and the parity that a class asks for."""
 
 import contextlib
+import shutil
 
 from harness import KIB, MIB, Server, body, check, equal
 from sse_checks import does_not_start, load_census, opened
@@ -23,6 +24,32 @@ def a_first_start_refuses_a_foreign_directory_and_writes_nothing():
             equal(([path.stat().st_mtime_ns for path in drives], photo.read_bytes()), (before, b"of a person"), "the directories")
             photo.unlink()
         server.start()
+
+
+@check
+def empty_directories_become_buckets_once():
+    with contextlib.ExitStack() as stack:
+        server = stack.push(Server())
+        first, last = server.drives[0], server.drives[-1]
+        for odd, name in ((first / "No_Bucket", "No_Bucket"), (first / "full/of", "full")):
+            odd.mkdir(parents=True)
+            does_not_start(server, f'it holds "{name}"')
+            shutil.rmtree(first / name)
+        for directory in (first / "photos", last / "photos", last / "logs"):
+            directory.mkdir()
+        s3 = server.start().client()
+
+        def buckets():
+            return [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+        equal(buckets(), ["logs", "photos"], "as soon as it is ready")
+        s3.put_object(Bucket="photos", Key="a", Body=b"kept")
+        s3.delete_bucket(Bucket="logs")
+        server.stop()
+        for directory in (first / "photos", first / "later", first / "full/of"):
+            directory.mkdir(parents=True)
+        server.start()
+        equal((buckets(), s3.get_object(Bucket="photos", Key="a")["Body"].read()), (["later", "photos"], b"kept"), "after a second start")
+        equal([(first / name).exists() for name in ("photos", "later", "full/of")], [False, False, True], "the directories")
 
 
 @check

@@ -44,6 +44,7 @@ use crate::metrics::Metrics;
 use crate::opening::Opening;
 use crate::operator::Desk;
 use crate::overview::Overview;
+use crate::premade::make_buckets;
 use crate::profile::Profiler;
 use crate::rebuild;
 use crate::reseat::{self, Usher};
@@ -267,6 +268,7 @@ async fn begin(config: &Config, gate: Option<&Arc<Gate>>) -> Result<(Begun, Arc<
         None => alone(config).await?,
     };
     let keyring = open_keyring(config, &begun).await;
+    make_buckets(&begun).await;
     Ok((begun, keyring))
 }
 

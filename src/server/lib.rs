@@ -38,6 +38,7 @@ mod opening;
 mod operator;
 mod outbox;
 mod overview;
+mod premade;
 mod profile;
 mod proxies;
 mod rebuild;

@@ -72,6 +72,13 @@ pub(super) fn names(directory: impl AsFd) -> Result<Vec<String>, Errno> {
     Ok(names)
 }
 
+/// Whether a directory is seen to hold nothing, not even under a name that is no UTF-8.
+pub(super) fn is_empty(directory: impl AsFd) -> bool {
+    Dir::read_from(directory).is_ok_and(|mut entries| {
+        entries.all(|entry| entry.is_ok_and(|it| matches!(it.file_name().to_bytes(), b"." | b"..")))
+    })
+}
+
 /// Writes all of `bytes` at `offset`.
 pub(super) fn write_all(file: impl AsFd, mut bytes: &[u8], mut offset: u64) -> Result<(), Errno> {
     while !bytes.is_empty() {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, Mode, OFlags, StatVfsMountFlags, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
+use types::BucketName;
 
 use super::entries;
 use super::identity::{self, Formatted};
@@ -157,7 +158,25 @@ fn copy_of_identity(root: &OwnedFd) -> Option<Formatted> {
     Formatted::parse(&bytes).ok()
 }
 
-/// A directory without identity: empty but for what an interrupted formatting leaves, or not ours.
+/// The names of the empty directories at `path` that somebody made to get buckets. Never writes.
+pub fn premade_buckets(path: &Path) -> Vec<String> {
+    let Ok(root) = open_root(path) else {
+        return Vec::new();
+    };
+    let mut names = entries::names(&root).unwrap_or_default();
+    names.retain(|name| is_premade_bucket(&root, name));
+    names
+}
+
+/// Not a mount: that is another drive, or somebody will look for files there.
+fn is_premade_bucket(root: &OwnedFd, name: &str) -> bool {
+    let is_bare = |it: OwnedFd| is_mount(&it) == Ok(false) && entries::is_empty(&it);
+    ![INDEX, SHARDS, TMP, AUDIT_QUEUES].contains(&name)
+        && BucketName::parse(name).is_ok()
+        && entries::open_directory(root, name).is_ok_and(is_bare)
+}
+
+/// A directory without identity: empty but for what an interrupted formatting leaves and for buckets to be, or not ours.
 fn examine_unnamed(root: &OwnedFd, mounted: bool) -> Result<Found, Errno> {
     let mut names = entries::names(root)?;
     names.sort_unstable();
@@ -173,6 +192,7 @@ fn examine_unnamed(root: &OwnedFd, mounted: bool) -> Result<Found, Errno> {
             TMP => holds_only(root, TMP, |tmp, name| {
                 name.to_ascii_lowercase().starts_with(PROBE_PREFIX) || is_bare(tmp, name, 1)
             })?,
+            name if is_premade_bucket(root, name) => true,
             _ => return Ok(Found::Foreign { entry }),
         };
         if !bare && all_ours {

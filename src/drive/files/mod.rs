@@ -33,7 +33,7 @@ mod workers;
 
 pub use format::{FormatError, format};
 pub use identity::Formatted;
-pub use inspect::{Found, inspect};
+pub use inspect::{Found, inspect, premade_buckets};
 pub use note::Note;
 pub use speed::measure;
 
