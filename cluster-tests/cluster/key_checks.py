@@ -213,7 +213,7 @@ def master_key_and_root_rotate_while_nodes_are_killed(plan):
                 equal(sha256(s3.get_object(Bucket=bucket, Key=key)["Body"].read()), want[bucket, key], f"{bucket}/{key}")
 
         load, bucket = Load({"the name of all": s3}, lab.front.bucket(), f"{plan.seed}/keys", rereads=REREADS), lab.front.bucket()
-        roots, first = Roots(lab, dice), list(want)
+        roots, first, longest = Roots(lab, dice), list(want), 0
         with load, contextlib.ExitStack() as undo:
             undo.callback(stop.set)
             uploads = pool.submit(upload_and_copy, s3, bucket, want, stop)
@@ -224,12 +224,14 @@ def master_key_and_root_rotate_while_nodes_are_killed(plan):
                 node = dice.choice(lab.others(victim))
                 lab.spare(victim)
                 ask(node, "POST", "kms/v1/key/rotate", **who)
+                began = time.monotonic()
                 hits += rewrap_with_a_kill(bao, node, victim, **who)
+                longest = max(longest, time.monotonic() - began)
                 retire(bao)
                 # What is left under a retired key stays unreadable, so the end finds what this does not.
                 verify(first + dice.sample(list(want), 10))
         print(f"       {uploads.result()} uploads in parts; {roots.made} of {rotations} changes of root were made before their kill, "
-              f"{hits} kills hit a re-wrap on its way", flush=True)
+              f"{hits} kills hit a re-wrap on its way, the longest took {longest:.0f} s", flush=True)
         verify(want)
         print(f"       {load.finish()}", flush=True)
         equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
