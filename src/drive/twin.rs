@@ -153,6 +153,15 @@ impl Twin {
         state.disk.release_all();
     }
 
+    /// If it lies: another twin of the same identity, with what a power cut would leave of this one.
+    pub fn rolled_back(&self) -> Option<Self> {
+        let state = self.state.lock();
+        let twin = Self::new(Identity::clone(&self.identity), state.seed);
+        twin.state.lock().disk = Disk::clone(state.truth.as_ref()?);
+        twin.crash();
+        Some(twin)
+    }
+
     /// An empty drive in the same place, as after a replacement.
     pub fn wipe(&self) {
         let mut state = self.state.lock();

@@ -33,7 +33,7 @@ pub(crate) struct Bay {
     pub(crate) set: usize,
     pub(crate) place: usize,
     twin: Mutex<Twin>,
-    /// An empty drive that is to take the place.
+    /// A drive that is to take the place: an empty one, or the same one with less on it.
     guest: Mutex<Option<Twin>>,
 }
 
@@ -53,10 +53,19 @@ impl Bay {
         self.twin.lock().clone()
     }
 
-    /// The drive is gone for good, and an empty one is to take its place.
+    /// The drive is gone for good, and another one is to take its place.
     pub(crate) fn replace(&self, guest: Twin) {
         self.twin().fail(Fault::Offline);
         *self.guest.lock() = Some(guest);
+    }
+
+    /// A drive that lies loses its power, and is found out by what its peers remember: it comes back as one that joins.
+    pub(crate) fn expose(&self) {
+        if let Some(guest) = self.twin().rolled_back() {
+            self.twin().mend(Fault::Lie);
+            guest.fail(Fault::Joining);
+            self.replace(guest);
+        }
     }
 
     pub(crate) fn guest(&self) -> Option<Twin> {

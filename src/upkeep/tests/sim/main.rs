@@ -152,7 +152,8 @@ struct Found {
 }
 
 /// Plays the worlds of these seeds on all cores until so many went wrong, but not for longer than that. Says
-/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move: one in six.
+/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move, one in six; with
+/// `SARSEN_SIM_LIES=1` only those in which a drive lies.
 fn search(
     seeds: Range<u64>,
     within: Duration,
@@ -162,6 +163,7 @@ fn search(
     let (began, next) = (Instant::now(), AtomicU64::new(seeds.start));
     let (played, found) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let only_pools = asked("SARSEN_SIM_POOLS").is_some();
+    let only_lies = asked("SARSEN_SIM_LIES").is_some();
     let lane = || {
         while found.lock().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -173,7 +175,7 @@ fn search(
                 mutant,
                 ..Plan::new(seed)
             };
-            if only_pools && !plan.pools {
+            if only_pools && !plan.pools || only_lies && !plan.lies {
                 continue;
             }
             if let Err(wrong) = play(&plan) {

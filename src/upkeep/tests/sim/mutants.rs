@@ -55,6 +55,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::DamageIsKnown), 46),
     (Mutant::LeftOut(Rule::HealInTurn), 889),
     (Mutant::LeftOut(Rule::CollectLater), 1288),
+    (Mutant::LeftOut(Rule::LeftoversAreVoid), 1203),
     (Mutant::EmptyVotes, 215),
     (Mutant::TakeAnyFence, 173),
     (Mutant::DropOlder, 3),

@@ -91,7 +91,7 @@ pub(crate) async fn trouble(world: Arc<World>, mut chance: Chance) {
         (has.pauses, Kind::Pause),
         (has.drives, Kind::Drive),
         (has.damage, Kind::Damage),
-        (has.replaces, Kind::Replace),
+        (has.replaces || world.plan.lies, Kind::Replace),
         (has.mirrors, Kind::Mirror),
         (has.forgets && world.plan.nodes > 2, Kind::Forget),
         (world.plan.pools, Kind::Move),
@@ -154,12 +154,7 @@ async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut 
         Kind::Damage => damage(world, chance),
         // What a second one takes with it may be the last copy.
         Kind::Replace if !world.replaced.swap(true, Ordering::Relaxed) => {
-            let (set, place) = world.plan.victim;
-            let guest = world.drive(set, place);
-            if world.plan.mutant != Some(Mutant::EmptyVotes) {
-                guest.fail(Fault::Joining);
-            }
-            world.bays[set][place].replace(guest);
+            lose_victim(world, lasting).await;
         }
         Kind::Forget if !world.forgot.swap(true, Ordering::Relaxed) => {
             world.kill(node);
@@ -181,6 +176,22 @@ async fn happen(world: &Arc<World>, kind: Kind, lasting: Duration, chance: &mut 
             .await;
         }
     }
+}
+
+/// The victim loses what it acknowledges for a while, or all.
+async fn lose_victim(world: &World, lasting: Duration) {
+    let (set, place) = world.plan.victim;
+    let bay = &world.bays[set][place];
+    if world.plan.lies {
+        bay.twin().fail(Fault::Lie);
+        sleep(lasting).await;
+        return bay.expose();
+    }
+    let guest = world.drive(set, place);
+    if world.plan.mutant != Some(Mutant::EmptyVotes) {
+        guest.fail(Fault::Joining);
+    }
+    bay.replace(guest);
 }
 
 /// Cuts a node off from some of the others.

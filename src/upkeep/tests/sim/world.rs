@@ -57,6 +57,8 @@ pub(crate) struct Plan {
     pub(crate) page_rows: usize,
     /// Whether drives give up staged files while their commits are on the way.
     pub(crate) tidies: bool,
+    /// Whether the victim acknowledges what it then loses, in place of being replaced.
+    pub(crate) lies: bool,
     /// Whether buckets are made and deleted.
     pub(crate) buckets: bool,
     /// How often nodes hear who lives.
@@ -108,8 +110,9 @@ impl Plan {
             } else {
                 usize::MAX
             },
-            // Likewise: no seed that was noted before has one of these remainders.
+            // Likewise: no seed that was noted before has one of the remainders of these two.
             tidies: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
+            lies: matches!(seed % 29, 0 | 5 | 13 | 14),
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
@@ -256,7 +259,12 @@ impl World {
         self.net.kill(node);
         self.nodes.lock()[node] = None;
         let own = self.all_bays().filter(|bay| bay.node == node);
-        own.for_each(|bay| bay.twin().crash());
+        for bay in own {
+            if self.plan.lies && self.plan.mutant != Some(Mutant::NoSync) {
+                bay.expose();
+            }
+            bay.twin().crash();
+        }
     }
 
     pub(crate) fn all_bays(&self) -> impl Iterator<Item = &Arc<Bay>> {
