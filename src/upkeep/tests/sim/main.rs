@@ -65,7 +65,7 @@ const ONCE_WRONG: [u64; 15] = [
 ];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
-/// `SARSEN_SIM_SAY=1` the rooms say what they do.
+/// `SARSEN_SIM_SAY=1` the rooms say what they do, and with `SARSEN_SIM_LIES=1` a drive lies.
 #[test]
 #[expect(clippy::print_stderr, reason = "what happened is the result")]
 fn one_world() {
@@ -86,8 +86,10 @@ fn one_world() {
     }
     let name = std::env::var("SARSEN_SIM_MUTANT").unwrap_or_default();
     let mutant = mutants().find(|mutant| format!("{mutant:?}") == name);
+    let needs_lies = mutant == Some(Mutant::LeftOut(quorum::Rule::LeftoversAreVoid));
     let plan = Plan {
         mutant,
+        lies: needs_lies || asked("SARSEN_SIM_LIES").is_some(),
         ..Plan::new(seed)
     };
     // A thread that has drawn nothing yet.
@@ -152,8 +154,7 @@ struct Found {
 }
 
 /// Plays the worlds of these seeds on all cores until so many went wrong, but not for longer than that. Says
-/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move, one in six; with
-/// `SARSEN_SIM_LIES=1` only those in which a drive lies.
+/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move: one in six.
 fn search(
     seeds: Range<u64>,
     within: Duration,
@@ -163,7 +164,6 @@ fn search(
     let (began, next) = (Instant::now(), AtomicU64::new(seeds.start));
     let (played, found) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let only_pools = asked("SARSEN_SIM_POOLS").is_some();
-    let only_lies = asked("SARSEN_SIM_LIES").is_some();
     let lane = || {
         while found.lock().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -175,7 +175,7 @@ fn search(
                 mutant,
                 ..Plan::new(seed)
             };
-            if only_pools && !plan.pools || only_lies && !plan.lies {
+            if only_pools && !plan.pools {
                 continue;
             }
             if let Err(wrong) = play(&plan) {
