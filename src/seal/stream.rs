@@ -274,7 +274,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(ProptestConfig::with_cases(128))]
         #[test]
         fn any_range_is_what_was_there(
             sizes in proptest::collection::vec(
@@ -282,7 +282,7 @@ mod tests {
                 1..4,
             ),
             ends in any::<(u64, u64)>(),
-            pieces in 1_000..400_000usize,
+            pieces in prop_oneof![1_000..100_000usize, 100_000..400_000usize],
         ) {
             let (runs, plain) = object(&sizes);
             let sealed = seal(&runs, &plain, pieces);
