@@ -86,12 +86,7 @@ fn one_world() {
     }
     let name = std::env::var("SARSEN_SIM_MUTANT").unwrap_or_default();
     let mutant = mutants().find(|mutant| format!("{mutant:?}") == name);
-    let needs_lies = mutant == Some(Mutant::LeftOut(quorum::Rule::LeftoversAreVoid));
-    let plan = Plan {
-        mutant,
-        lies: needs_lies || asked("SARSEN_SIM_LIES").is_some(),
-        ..Plan::new(seed)
-    };
+    let plan = plan_of(seed, mutant);
     // A thread that has drawn nothing yet.
     let played = thread::spawn(move || {
         entropy::seed(seed);
@@ -120,6 +115,16 @@ fn one_world() {
     played.join().unwrap()
 }
 
+/// A drive lies if that is asked for, or the mutant shows only then.
+fn plan_of(seed: u64, mutant: Option<Mutant>) -> Plan {
+    let needs_lies = mutant == Some(Mutant::LeftOut(quorum::Rule::LeftoversAreVoid));
+    Plan {
+        mutant,
+        lies: needs_lies || asked("SARSEN_SIM_LIES").is_some(),
+        ..Plan::new(seed)
+    }
+}
+
 fn mutants() -> impl Iterator<Item = Mutant> {
     let caught = CAUGHT.iter().map(|(mutant, _)| *mutant);
     caught.chain(AT_LARGE.iter().map(|(mutant, _)| *mutant))
@@ -133,6 +138,7 @@ fn play(plan: &Plan) -> Result<String, String> {
         .args(["--exact", "one_world", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
+        .envs(plan.lies.then_some(("SARSEN_SIM_LIES", "1")))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -171,10 +177,7 @@ fn search(
             if seed >= seeds.end || seed > seeds.start && began.elapsed() >= within {
                 return;
             }
-            let plan = Plan {
-                mutant,
-                ..Plan::new(seed)
-            };
+            let plan = plan_of(seed, mutant);
             if only_pools && !plan.pools {
                 continue;
             }
@@ -241,7 +244,10 @@ fn every_mutant_is_caught_again() {
             .first()
             .unwrap_or_else(|| panic!("{mutant:?} is not caught any more"));
         // Else any world that goes wrong by itself would do.
-        let without = play(&Plan::new(found.plan.seed));
+        let without = play(&Plan {
+            mutant: None,
+            ..found.plan.clone()
+        });
         assert!(without.is_ok(), "{mutant:?}: {without:?}");
         if found.plan.seed != *noted {
             println!(
