@@ -68,6 +68,15 @@ impl Bay {
         }
     }
 
+    /// Ends a fault of a drive that sat here. One that was replaced may come to life again somewhere, one that was exposed
+    /// cannot: what it lost with its power is nowhere any more.
+    pub(crate) fn mend(&self, twin: &Twin, fault: Fault) {
+        let is_exposed = |guest: Twin| guest.identity() == twin.identity();
+        if fault != Fault::Offline || !self.guest().is_some_and(is_exposed) {
+            twin.mend(fault);
+        }
+    }
+
     pub(crate) fn guest(&self) -> Option<Twin> {
         self.guest.lock().clone()
     }

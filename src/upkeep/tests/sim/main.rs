@@ -46,7 +46,7 @@ const WORLDS_MAX: u64 = 10_000;
 /// Bytes of the heap that may outlast a world: what a process or a thread makes once, which is some 500.
 const LEFT_MAX: i64 = 2 << 10;
 /// `docs/soak.md` says what each of them found.
-const ONCE_WRONG: [u64; 15] = [
+const ONCE_WRONG: [u64; 16] = [
     134_154_788_678_073,
     3_746_309_295_346,
     23_418_312_994_780,
@@ -62,6 +62,7 @@ const ONCE_WRONG: [u64; 15] = [
     246_397_366_807_350,
     930_000_001_092,
     940_000_005_138,
+    950_000_009_391,
 ];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
@@ -115,13 +116,13 @@ fn one_world() {
     played.join().unwrap()
 }
 
-/// A drive lies if that is asked for, or the mutant shows only then.
+/// A drive lies in any world if that is asked for.
 fn plan_of(seed: u64, mutant: Option<Mutant>) -> Plan {
-    let needs_lies = mutant == Some(Mutant::LeftOut(quorum::Rule::LeftoversAreVoid));
+    let plan = Plan::new(seed);
     Plan {
         mutant,
-        lies: needs_lies || asked("SARSEN_SIM_LIES").is_some(),
-        ..Plan::new(seed)
+        lies: plan.lies || asked("SARSEN_SIM_LIES").is_some(),
+        ..plan
     }
 }
 
@@ -138,7 +139,6 @@ fn play(plan: &Plan) -> Result<String, String> {
         .args(["--exact", "one_world", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
-        .envs(plan.lies.then_some(("SARSEN_SIM_LIES", "1")))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

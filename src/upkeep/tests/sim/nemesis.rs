@@ -214,7 +214,8 @@ async fn fail(bays: &[Arc<Bay>], fault: Fault, lasting: Duration) {
     let twins: Vec<_> = bays.iter().map(|bay| bay.twin()).collect();
     twins.iter().for_each(|twin| twin.fail(fault));
     sleep(lasting).await;
-    twins.iter().for_each(|twin| twin.mend(fault));
+    let seated = bays.iter().zip(&twins);
+    seated.for_each(|(bay, twin)| bay.mend(twin, fault));
 }
 
 /// Asks for a change, and does not wait long for what becomes of it.

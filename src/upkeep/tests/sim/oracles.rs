@@ -294,7 +294,8 @@ pub(crate) async fn look_around(world: &Arc<World>, history: &Arc<History>) -> R
     let mut chance = Chance::new(world.plan.seed, 6);
     for _ in 0..world.plan.geometry.drives() {
         let bays = chance.pick(&world.bays);
-        let twin = chance.pick(&bays).twin();
+        let bay = chance.pick(&bays);
+        let twin = bay.twin();
         twin.fail(Fault::Offline);
         for number in 0..world.plan.keys {
             let (node, patience) = (chance.below(world.plan.nodes), chance.millis(50, 3_000));
@@ -302,7 +303,7 @@ pub(crate) async fn look_around(world: &Arc<World>, history: &Arc<History>) -> R
                 client.read(number).await?;
             }
         }
-        twin.mend(Fault::Offline);
+        bay.mend(&twin, Fault::Offline);
     }
     Ok(())
 }

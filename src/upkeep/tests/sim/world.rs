@@ -110,9 +110,9 @@ impl Plan {
             } else {
                 usize::MAX
             },
-            // Likewise: no seed that was noted before has one of these remainders.
+            // Likewise: no seed that was noted before has one of the remainders of these two.
             tidies: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
-            lies: false,
+            lies: matches!(seed % 29, 0 | 5 | 13 | 14),
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
