@@ -85,6 +85,23 @@ def what_was_just_read_is_read_again_while_disks_hang(plan):
 
 
 @check
+@needs(4)
+def a_node_stays_for_what_was_written_while_disks_hang(plan):
+    """For a moment, so that all drives count as online. The object has a shard too few to do without a node."""
+    with plan.lab() as lab, that_hang(lab.nodes[1]) as disks:
+        lab.start().healed()
+        front, goes, data = lab.nodes[0], lab.nodes[2], body("fragile", 300 * KIB)
+        s3, bucket = front.client(), front.bucket()
+        lab.spare(goes)
+        disks[0].hang()
+        s3.put_object(Bucket=bucket, Key="k", Body=data)
+        equal(goes.plain("GET", "/minio/health/cluster?maintenance=true")[0], 412, "the probe of another node")
+        threading.Timer(SLOW_SECONDS, disks[0].go_on).start()
+        goes.stop()
+        equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), data, "the object, without that node")
+
+
+@check
 @needs(3)
 def nothing_is_lost_and_writes_go_on_while_disks_hang(plan):
     with plan.lab() as lab, that_hang(lab.nodes[1]) as disks:

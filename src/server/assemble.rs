@@ -169,7 +169,7 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
                 tracing::warn!(abandoned, "connections were still busy at the end");
             }
         }
-        () = stop.watch(drain, leave(begun.ties.as_ref(), &config), tell) => {}
+        () = stop.watch(drain, leave(begun.ties.as_ref(), &node, &config), tell) => {}
     }
     node.sources.told.audit.rest().await;
     chores.stop(&begun).await;
@@ -247,9 +247,11 @@ fn sources(
     Ok(Sources::new(scene, told, journal, steps))
 }
 
-async fn leave(ties: Option<&Ties>, config: &Config) {
+async fn leave(ties: Option<&Ties>, node: &ThisNode, config: &Config) {
     if let Some(ties) = ties {
-        ties.leave(config.limits.drain_wait).await;
+        ties.hand_over().await;
+        node.stay_for_heal(config.limits.drain_wait).await;
+        ties.withdraw(config.limits.drain_wait).await;
     }
 }
 

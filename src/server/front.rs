@@ -19,8 +19,8 @@ pub(crate) trait Node: Send + Sync + 'static {
     /// How it and its sets are.
     fn health(&self) -> HealthView;
 
-    /// Whether another node, which may see fewer drives, could not do without this one.
-    fn is_needed_by_others(&self) -> impl Future<Output = bool> + Send;
+    /// Whether any node could not do without this one: it may see fewer drives, or know of shards that are lacking.
+    fn is_needed(&self) -> impl Future<Output = bool> + Send;
 
     /// What its rooms say for a page of metrics.
     fn facts(&self) -> Facts;
@@ -110,10 +110,7 @@ impl<N: Node, S: Service> Service for Front<N, S> {
             self.own_answer(request.method(), uri.path(), uri.query(), headers, caller)
         {
             let is_to_stop = Probe::parse(uri.path(), uri.query()) == Some(Probe::Maintenance);
-            if is_to_stop
-                && own.status().is_success()
-                && Box::pin(self.node.is_needed_by_others()).await
-            {
+            if is_to_stop && own.status().is_success() && Box::pin(self.node.is_needed()).await {
                 *own.status_mut() = StatusCode::PRECONDITION_FAILED;
             }
             return own.map(Either::Left);
@@ -157,7 +154,7 @@ mod tests {
     struct Lone;
 
     impl Node for Lone {
-        async fn is_needed_by_others(&self) -> bool {
+        async fn is_needed(&self) -> bool {
             false
         }
 

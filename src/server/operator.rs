@@ -204,9 +204,7 @@ impl Clerk {
             Request::Sessions(after, only) => json(&self.node.sessions(&after, only.as_deref())),
             Request::Race(leg) => speed::run(&self.node, leg).await,
             Request::KeySetup => Ok(self.node.keyring.source().setup().into_bytes()),
-            Request::Spare(node) => {
-                json(&self.node.health_around(NodeId::new(node)).can_spare_node())
-            }
+            Request::Spare(node) => json(&self.node.can_spare(NodeId::new(node))),
             Request::State => json(&self.node.state()),
             Request::Busy => json(&self.node.busy()),
         }

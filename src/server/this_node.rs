@@ -17,6 +17,7 @@ use members::{DriveFact, Member, Members};
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use types::{Geometry, NodeId, Timestamp};
 use upkeep::UpkeepStats;
 
@@ -41,6 +42,9 @@ use crate::ward::Ward;
 
 /// How long another node may take to say whether it needs this one.
 const SPARE_WITHIN: Duration = Duration::from_secs(2);
+/// How long a node that is told to stop stays for heal at most, and how often it asks whether that is done.
+const STAY_MAX: Duration = Duration::from_secs(10);
+const STAY_STEP: Duration = Duration::from_millis(100);
 
 /// What is asked for a page of metrics, or by a probe.
 pub(crate) struct ThisNode {
@@ -220,8 +224,35 @@ impl ThisNode {
 }
 
 impl ThisNode {
+    /// Whether this node could read and write without that one: enough drives would be left, and enough shards of all that
+    /// was ordered here.
+    pub(crate) fn can_spare(&self, node: NodeId) -> bool {
+        let goes = |set: usize, place: usize| {
+            let seat = self.formed.seat(set, place);
+            seat.is_some_and(|seat| seat.node() == node)
+        };
+        self.health_around(node).can_spare_node() && !self.store.leans_on(goes)
+    }
+
+    /// Keeps this node's drives at hand, for so long at most, until heal has made the shards that the others lack to do
+    /// without them. Where too few drives would be left anyway, nobody gains by that.
+    pub(crate) async fn stay_for_heal(&self, wait: Duration) {
+        let staying = async {
+            while self.health().can_spare_node()
+                && (self.store.knows_fragile() || self.is_needed().await)
+            {
+                sleep(STAY_STEP).await;
+            }
+        };
+        if timeout(wait.min(STAY_MAX), staying).await.is_err() {
+            tracing::warn!(
+                "this node is still needed: some objects may be out of reach until it is back"
+            );
+        }
+    }
+
     /// How all looks from here, with the drives of that node as the local ones.
-    pub(crate) fn health_around(&self, node: NodeId) -> HealthView {
+    fn health_around(&self, node: NodeId) -> HealthView {
         let members = self.colleagues.as_ref().map(Colleagues::members);
         let phase = if *self.draining.borrow() {
             Phase::Draining
@@ -258,16 +289,17 @@ impl Node for ThisNode {
         self.health_around(self.formed.me)
     }
 
-    async fn is_needed_by_others(&self) -> bool {
+    async fn is_needed(&self) -> bool {
+        let is_needed_here = !self.can_spare(self.formed.me);
         let Some(colleagues) = &self.colleagues else {
-            return false;
+            return is_needed_here;
         };
         let request = Request::Spare(self.formed.me.as_u64());
         let ask = |other: Member| colleagues.ask_within(other.node, &request, SPARE_WITHIN);
         let answers = join_all(colleagues.others().map(ask)).await;
         // One that does not answer, or does not know the question, must not keep all others from being restarted.
         let mut answers = answers.into_iter().flatten();
-        answers.any(|answer| answer == b"false")
+        is_needed_here || answers.any(|answer| answer == b"false")
     }
 
     fn facts(&self) -> Facts {

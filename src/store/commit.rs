@@ -347,7 +347,18 @@ impl Flight {
                 self.set.holder.settled(slot, order);
                 self.set.holder.complete(slot, order);
             }
+            self.note_spread();
             self.pass = None;
+        }
+    }
+
+    /// Some drives may have failed, or got no shard file: those that have not answered yet are taken to have theirs.
+    fn note_spread(&self) {
+        if !self.failed.is_empty() {
+            let on = Places::all(self.set.len()).without(self.failed.iter().copied().collect());
+            let Parcel { register, row, .. } = &self.parcel;
+            let slot = self.lease.fence.slot;
+            self.set.note_spread(register, slot, &row.head, on);
         }
     }
 
@@ -490,6 +501,7 @@ impl Flight {
         if self.failed.is_empty() {
             self.set.holder.complete(slot, order);
         } else {
+            self.note_spread();
             self.set
                 .hints
                 .note(&self.parcel.register, slot, Depth::Rows);

@@ -102,9 +102,11 @@ impl ErasureSet {
         let extents = self.extents_now(at, &pass, named).await?;
         let files: Vec<DataId> = extents.iter().map(|extent| extent.data).collect();
         let touched = self.mark(at, &pass, touched).await?;
+        let fragile = self.fragile.of_parts(&at.upload.register);
         let written = self
             .assemble(at, &pass, &touched, complete, extents)
             .await?;
+        self.fragile.inherit(&at.object.register, fragile);
         let listed = Listed::These(files.into());
         if let Err(error) = end(self, at, pass, &touched, listed, complete.now).await {
             // The object is there. Whoever finds the upload finds it completed.

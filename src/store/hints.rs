@@ -60,6 +60,11 @@ impl Hints {
             inner.overflowed = true;
         }
         drop(inner);
+        self.wake();
+    }
+
+    /// Has heal look whether there is something to do.
+    pub(crate) fn wake(&self) {
         self.news.notify_one();
     }
 

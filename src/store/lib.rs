@@ -22,6 +22,7 @@ mod errand;
 mod error;
 mod expect;
 mod findings;
+mod fragile;
 mod gates;
 mod get;
 mod heal;

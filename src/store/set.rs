@@ -19,6 +19,7 @@ use crate::commit::Collector;
 use crate::counters::Counters;
 use crate::data_ids::DataIds;
 use crate::error::Error;
+use crate::fragile::Fragile;
 use crate::heal::Depth;
 use crate::hints::Hints;
 use crate::holder::{FENCED, Holder, Lease};
@@ -66,6 +67,7 @@ pub(crate) struct ErasureSet {
     pub(crate) md5: Arc<Md5Lanes>,
     pub(crate) data_ids: DataIds,
     pub(crate) hints: Hints,
+    pub(crate) fragile: Fragile,
     pub(crate) unhealed: Unhealed,
     pub(crate) laggards: Laggards,
     /// For heals that write shard files again, and for those that verify them: neither waits for the other.
@@ -143,6 +145,7 @@ impl ErasureSet {
             counters: Arc::clone(&shared.counters),
             data_ids: DataIds::default(),
             hints: Hints::default(),
+            fragile: Fragile::default(),
             unhealed: Unhealed::default(),
             laggards: Laggards::new(config.drives.len()),
             mending: Room::new(),
@@ -212,8 +215,13 @@ impl ErasureSet {
 
     /// How many drives answer nothing.
     pub(crate) fn away(&self) -> usize {
-        let away = |drive: &&Arc<dyn Drive>| matches!(drive.status(), Status::Offline(_));
-        self.drives.iter().filter(away).count()
+        (0..self.len()).filter(|place| self.is_away(*place)).count()
+    }
+
+    /// Whether the drive at a place answers nothing.
+    pub(crate) fn is_away(&self, place: usize) -> bool {
+        let status = self.drives.get(place).map(|drive| drive.status());
+        matches!(status, Some(Status::Offline(_)))
     }
 
     /// The codec of a geometry.

@@ -400,7 +400,8 @@ impl Store {
 
     /// Waits until reads or writes have noted something for heal.
     pub async fn hinted(&self) {
-        while !self.sets.iter().any(|set| set.hints.any_waits()) {
+        let waits = |set: &Arc<ErasureSet>| set.hints.any_waits() || set.fragile.any_urgent();
+        while !self.sets.iter().any(waits) {
             let news = self.sets.iter().map(|set| Box::pin(set.hints.news()));
             futures_util::future::select_all(news).await;
         }
@@ -410,6 +411,11 @@ impl Store {
     /// is left to a recount.
     pub async fn heal_next(&self) -> Option<Result<Healed, Error>> {
         for set in &self.sets {
+            if let Some((register, slot)) = set.fragile.take_urgent() {
+                return Some(heal_noted(set, &register, slot, Depth::Rows).await);
+            }
+        }
+        for set in &self.sets {
             while let Some((hint, depth)) = set.hints.take() {
                 let Hint { register, slot, .. } = &hint;
                 // A drive that is away lacks a row, and will lack it until it is back.
@@ -417,8 +423,7 @@ impl Store {
                     set.hints.give_up();
                     continue;
                 }
-                let spot = Spot::bare(Arc::clone(register), *slot);
-                let healed = heal_anywhere(set, &spot, depth, Aim::Mend).await;
+                let healed = heal_noted(set, register, *slot, depth).await;
                 match &healed {
                     Ok(healed) if healed.clean => {}
                     Err(_) if !set.holder.holds(*slot) => {
@@ -535,6 +540,18 @@ async fn heal_anywhere(
         Outcome::Healed(healed) => Ok(healed),
         _ => Err(ODD),
     }
+}
+
+/// Heals a register that this process has noted, whoever holds its slot by now.
+async fn heal_noted(
+    set: &Arc<ErasureSet>,
+    register: &Arc<Register>,
+    slot: Slot,
+    depth: Depth,
+) -> Result<Healed, Error> {
+    let spot = Spot::bare(Arc::clone(register), slot);
+    let heal = heal_anywhere(set, &spot, depth, Aim::Mend);
+    set.fragile.watch((register, set.len()), heal).await
 }
 
 /// Tells drives what is settled, as long as the set lives.

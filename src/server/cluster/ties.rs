@@ -129,9 +129,8 @@ pub(crate) struct Ties {
 }
 
 impl Ties {
-    /// Has others take over what they count on this node for, before it stops serving. Their uploads need its drives to
-    /// the end, and are given so long.
-    pub(crate) async fn leave(&self, uploads_wait: Duration) {
+    /// Has others take over the slots of this node, which is about to stop.
+    pub(crate) async fn hand_over(&self) {
         self.voice.serve(false);
         let ledger = &self.voice.ledger;
         let (node, start) = (self.me.0.as_u64(), self.me.1.as_u64());
@@ -143,6 +142,10 @@ impl Ties {
         if timeout(HAND_OVER_WITHIN, handed_over).await.is_err() {
             tracing::warn!("nobody took over the slots of this node: others will when it is gone");
         }
+    }
+
+    /// Takes its drives from the others. Their uploads need them to the end, and are given so long.
+    pub(crate) async fn withdraw(&self, uploads_wait: Duration) {
         self.host.withdraw();
         sleep(NEWS_TAKES).await;
         if timeout(uploads_wait, self.host.staged()).await.is_err() {

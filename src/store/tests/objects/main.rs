@@ -9,6 +9,7 @@ mod course;
 mod crossings;
 mod deletes;
 mod faults;
+mod fragile;
 mod giving_way;
 mod holders;
 mod linear;
