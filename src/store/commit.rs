@@ -352,7 +352,7 @@ impl Flight {
         }
     }
 
-    /// Some drives may have failed, or got no shard file: those that have not answered yet are taken to have theirs.
+    /// Some drives may have failed, or got no shard file. One that has not answered yet has its shard as soon as it can be read.
     fn note_spread(&self) {
         if !self.failed.is_empty() {
             let on = Places::all(self.set.len()).without(self.failed.iter().copied().collect());

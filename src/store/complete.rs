@@ -102,7 +102,7 @@ impl ErasureSet {
         let extents = self.extents_now(at, &pass, named).await?;
         let files: Vec<DataId> = extents.iter().map(|extent| extent.data).collect();
         let touched = self.mark(at, &pass, touched).await?;
-        let fragile = self.fragile.of_parts(&at.upload.register);
+        let fragile = self.fragile.of_parts(&at.parts());
         let written = self
             .assemble(at, &pass, &touched, complete, extents)
             .await?;

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drive::Register;
 use parking_lot::Mutex;
 use quorum::Places;
+use tokio::time::Instant;
 use types::{Head, Kind, Placed, Slot};
 
 use crate::error::Error;
@@ -19,6 +21,8 @@ use crate::store::Store;
 
 /// Those that make room for others are left to the recount.
 const FRAGILE_MAX: usize = 10_000;
+/// What heal has failed at for so long keeps no node from stopping any more.
+const FAILING_MAX: Duration = Duration::from_secs(60);
 
 /// What is known of the shards of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(crate) struct Spread {
     needed: usize,
     /// How often something was noted: a heal that began before says nothing of that.
     notes: u64,
+    /// Since when every heal of it has failed.
+    failing: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -52,15 +58,21 @@ impl Fragile {
         let noted = known.entry(Arc::clone(register)).or_insert(spread);
         noted.on = noted.on.and(spread.on);
         noted.needed = noted.needed.max(spread.needed);
-        noted.notes += 1;
+        (noted.notes, noted.failing) = (noted.notes + 1, None);
     }
 
-    /// What is known of the parts of an upload, which their object inherits.
-    pub(crate) fn of_parts(&self, upload: &Register) -> Vec<Spread> {
-        let is_part = |register: &Register| register.upload_of_part().as_ref() == Some(upload);
+    /// What is known of the parts of an upload, by the prefix of their registers. Their object inherits it.
+    pub(crate) fn of_parts(&self, prefix: &[u8]) -> Vec<Spread> {
+        let is_part = |register: &Register| register.as_bytes().starts_with(prefix);
         let known = &self.0.lock().known;
         let parts = known.iter().filter(|(register, _)| is_part(register));
         parts.map(|(_, spread)| *spread).collect()
+    }
+
+    /// Their upload is over.
+    pub(crate) fn forget_parts(&self, prefix: &[u8]) {
+        let known = &mut self.0.lock().known;
+        known.retain(|register, _| !register.as_bytes().starts_with(prefix));
     }
 
     /// An object was made of these parts.
@@ -94,11 +106,12 @@ impl Fragile {
         };
         match &healed {
             Ok(healed) if healed.lost == 0 && !healed.lacking.is_empty() => {
-                spread.on = Places::all(drives).without(healed.lacking);
+                (spread.on, spread.failing) = (Places::all(drives).without(healed.lacking), None);
             }
             // It is whole, or no node helps it by staying.
             Ok(_) | Err(Error::Damaged) => _ = known.remove(register),
-            Err(_) => {}
+            Err(_) if spread.failing.get_or_insert_with(Instant::now).elapsed() < FAILING_MAX => {}
+            Err(_) => _ = known.remove(register),
         }
         healed
     }
@@ -122,20 +135,26 @@ impl ErasureSet {
                 on,
                 needed,
                 notes: 0,
+                failing: None,
             };
             self.fragile.note(register, spread);
         }
     }
 
     /// Has heal turn to those that it can do something for, and of which this is true. Says whether there are any.
-    fn urge(&self, matters: impl Fn(&Spread) -> bool) -> bool {
+    pub(crate) fn urge(&self, matters: impl Fn(&Spread) -> bool) -> bool {
         let takers = self.takers(Kind::Object);
         let Inner { known, urgent } = &mut *self.fragile.0.lock();
         let is_due = |spread: &Spread| !takers.without(spread.on).is_empty() && matters(spread);
-        let due = known.iter().filter(|(_, spread)| is_due(spread));
-        *urgent = due.map(|(register, _)| Arc::clone(register)).collect();
-        self.hints.wake();
-        !urgent.is_empty()
+        // Each has its turn before any has another.
+        if urgent.is_empty() {
+            let due = known.iter().filter(|(_, spread)| is_due(spread));
+            urgent.extend(due.map(|(register, _)| Arc::clone(register)));
+        }
+        if !urgent.is_empty() {
+            self.hints.wake();
+        }
+        known.values().any(is_due)
     }
 }
 

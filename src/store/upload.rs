@@ -281,6 +281,7 @@ pub(crate) async fn end(
     let (lease, nothing) = (touched.lease, Properties::default());
     set.put_row(&at.upload, pass.clone(), lease, tombstone, &nothing)
         .await?;
+    set.fragile.forget_parts(&at.parts());
     tokio::spawn(sweep(Arc::clone(set), at.clone(), pass, listed));
     Ok(())
 }

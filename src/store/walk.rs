@@ -265,6 +265,8 @@ impl Walk {
         if !whole || self.depth != Depth::Rows {
             return;
         }
+        // Most of what was fragile is whole by now, also in slots that have moved on: no probe is to wait for a look at it.
+        set.urge(|_| true);
         let all = Places::all(set.len());
         let sound = stage.leases.iter().filter(same);
         let sound = sound

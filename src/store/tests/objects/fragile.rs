@@ -1,7 +1,9 @@
 //! Versions that were acknowledged without all of their shards, and drives that are to go for a while.
 
+use std::time::Duration;
+
 use drive::Fault;
-use store::Store;
+use store::{Depth, Store};
 
 use crate::rig::{Rig, calm, content, get, put};
 use crate::uploads::{complete, create, part};
@@ -81,9 +83,43 @@ async fn an_object_lacks_what_its_parts_lacked() {
     let only = without_the_last(&rig, part(&store, "k", id, 1, &content(SIZE, 1))).await;
     complete(&store, "k", id, vec![only]).await.unwrap();
     calm().await;
-    for _ in ["the part", "the object"] {
-        assert!(leans_on(&store, &[0, 1]));
-        store.heal_next().await.unwrap().unwrap();
-    }
+    assert!(leans_on(&store, &[0, 1]));
+    store.heal_next().await.unwrap().unwrap();
     assert!(!store.knows_fragile() && bears_two(&rig, &store).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_recount_has_healed_is_forgotten_unasked() {
+    let rig = Rig::new(4, 2);
+    let store = rig.store(1);
+    without_the_last(&rig, put(&store, "k", &content(SIZE, 1))).await;
+    rig.twins[5].fail(Fault::Offline);
+    assert!(store.heal_next().await.is_none(), "its hint is given up");
+    rig.twins[5].mend(Fault::Offline);
+    let mut walk = store.walk(Depth::Rows, None);
+    while walk.step().await {}
+    while store.heal_next().await.is_some() {}
+    assert!(!store.knows_fragile());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_has_its_turn_and_none_keeps_a_node_for_ever() {
+    let rig = Rig::new(4, 2);
+    let store = rig.store(1);
+    let two = async {
+        put(&store, "j", &content(SIZE, 1)).await;
+        put(&store, "k", &content(SIZE, 1)).await;
+    };
+    without_the_last(&rig, two).await;
+    rig.twins[..4]
+        .iter()
+        .for_each(|twin| twin.fail(Fault::Offline));
+    for minutes in [1, 0] {
+        for _ in ["j", "k"] {
+            assert!(store.knows_fragile());
+            store.heal_next().await.unwrap().unwrap_err();
+        }
+        tokio::time::sleep(Duration::from_secs(60 * minutes)).await;
+    }
+    assert!(!store.knows_fragile());
 }

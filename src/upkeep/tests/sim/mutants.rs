@@ -46,7 +46,7 @@ pub(crate) enum Mutant {
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::UndoNeedsProof), 95),
     (Mutant::LeftOut(Rule::NewestFirst), 1),
-    (Mutant::LeftOut(Rule::NeverGiveUp), 1975),
+    (Mutant::LeftOut(Rule::NeverGiveUp), 2033),
     (Mutant::LeftOut(Rule::CountWhoSucceeded), 60),
     (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 1),
     (Mutant::LeftOut(Rule::ListAll), 227),
@@ -54,7 +54,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::HealOnlyWhatWasSeen), 241),
     (Mutant::LeftOut(Rule::DamageIsKnown), 46),
     (Mutant::LeftOut(Rule::HealInTurn), 889),
-    (Mutant::LeftOut(Rule::CollectLater), 1288),
+    (Mutant::LeftOut(Rule::CollectLater), 2329),
     (Mutant::LeftOut(Rule::LeftoversAreVoid), 1203),
     (Mutant::EmptyVotes, 215),
     (Mutant::TakeAnyFence, 173),
