@@ -106,6 +106,7 @@ impl Client {
         let Some(laggard) = Self::of(&world, &self.history, node, PATIENCE) else {
             return Ok(());
         };
+        tracing::debug!(at = ?world.net.age(), node, "deaf");
         world.net.deafen(node, Duration::from_secs(6));
         self.use_bucket(true, chance).await?;
         laggard.use_bucket(false, chance).await

@@ -381,6 +381,8 @@ async fn course(world: &Arc<World>) -> Result<(), String> {
     world.end_troubles();
     world.calm.store(true, Ordering::Relaxed);
     work().await?;
+    // An operator may have begun that with the last of his acts.
+    (0..plan.nodes).for_each(|node| world.net.deafen(node, Duration::ZERO));
     oracles::look_around(world, history).await?;
     oracles::healed(world).await?;
     // Tasks of the dead may wait for ever, but further work must not add to them.
