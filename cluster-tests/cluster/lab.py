@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from clocks import Clock
 from fault_checks import mount, run, shut_down
-from harness import BINARY, PASSWORD, USER, Server, soon
+from harness import BINARY, LEVEL, PASSWORD, USER, Server, soon
 from network import Network
 from repair_checks import PUBLIC, empty, healed
 
@@ -85,7 +85,7 @@ class Node(Door):
     def spawn(self):
         """Starts the process, and does not wait for it."""
         inherited = {name: os.environ[name] for name in ("PATH", "LANG", "RUST_BACKTRACE") if name in os.environ}
-        environment = {**inherited, "HOME": str(self.home), "SARSEN_DEV": "on", **self.root, **self.variables}
+        environment = {**inherited, "HOME": str(self.home), "SARSEN_DEV": "on", **LEVEL, **self.root, **self.variables}
         command = [*self.within, BINARY, "server", "--address", self.address, *self.flags, *self.arguments]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
