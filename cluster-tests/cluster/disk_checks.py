@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from disks import that_hang
 from fault_checks import logged
-from harness import KIB, body, check, equal, soon
+from harness import KIB, body, check, equal, shard_files, soon
 from load import IMPATIENT, Load
 from plan import needs
 from repair_checks import census
@@ -87,18 +87,33 @@ def what_was_just_read_is_read_again_while_disks_hang(plan):
 @check
 @needs(4)
 def a_node_stays_for_what_was_written_while_disks_hang(plan):
-    """For a moment, so that all drives count as online. The object has a shard too few to do without a node."""
-    with plan.lab() as lab, that_hang(lab.nodes[1]) as disks:
+    """For a moment, so that all drives count as online. An object has a shard too few then to do without a node, which
+    gets no more of them while it stays: else the last ones would need it when it goes."""
+    with plan.lab() as lab, that_hang(lab.nodes[1]) as disks, ThreadPoolExecutor(1) as aside:
         lab.start().healed()
-        front, goes, data = lab.nodes[0], lab.nodes[2], body("fragile", 300 * KIB)
+        front, goes, data, keys = lab.nodes[0], lab.nodes[2], body("fragile", 300 * KIB), []
         s3, bucket = front.client(), front.bucket()
+
+        def put():
+            """Says whether the node got a shard of it."""
+            before = shard_files(*goes.drives)
+            keys.append(f"k{len(keys)}")
+            s3.put_object(Bucket=bucket, Key=keys[-1], Body=data)
+            return bool(shard_files(*goes.drives).keys() - before.keys())
+
+        def read(key):
+            return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
+
         lab.spare(goes)
         disks[0].hang()
-        s3.put_object(Bucket=bucket, Key="k", Body=data)
+        equal(put(), True, "the node has a shard")
         equal(goes.plain("GET", "/minio/health/cluster?maintenance=true")[0], 412, "the probe of another node")
-        threading.Timer(SLOW_SECONDS, disks[0].go_on).start()
-        goes.stop()
-        equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), data, "the object, without that node")
+        stopping = aside.submit(goes.stop)
+        soon("what is new does without the node", lambda: not put())
+        equal(read(keys[0]), data, "the first object, while the node stays")
+        disks[0].go_on()
+        stopping.result()
+        equal([key for key in keys if read(key) != data], [], "objects that differ without that node")
 
 
 @check

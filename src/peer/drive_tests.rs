@@ -226,6 +226,21 @@ async fn a_drive_that_joins_gives_no_answer_to_who_takes_it_for_a_vote() {
 }
 
 #[tokio::test]
+async fn a_drive_of_a_node_that_retires_is_read_and_gets_no_shard_file() {
+    let served = served(&SEED).await;
+    let twin = Twin::new(identity(2), 0);
+    served.host.seat((0, 0, 0), Arc::new(twin));
+    let peers = caller(&SEED, &served.address);
+    let drive = peers.drive(TWO, identity(0));
+    until(&drive, |status| *status == Status::Online).await;
+    served.host.retire();
+    until(&drive, |status| *status == Status::ReadOnly).await;
+    assert_eq!(drive.rows(rows_request()).await, Ok(Vec::new()));
+    let stage = drive.stage(DataId::from_bytes([5; 16]), rows_request().register);
+    assert_eq!(stage.await.err(), Some(Error::ReadOnly));
+}
+
+#[tokio::test]
 async fn a_full_drive_says_so_while_bytes_are_staged() {
     let served = served(&SEED).await;
     let twin = Twin::new(identity(2), 0);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use drive::Drive;
+use drive::{Drive, Status};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -90,6 +90,7 @@ pub struct Host {
     pub(crate) streams: Streams,
     /// Each shard file that another node writes here has a receiver.
     pub(crate) staging: watch::Sender<()>,
+    retired: AtomicBool,
     withdrawn: AtomicBool,
 }
 
@@ -102,6 +103,7 @@ impl Host {
             seats: RwLock::default(),
             streams: Streams::default(),
             staging: watch::Sender::default(),
+            retired: AtomicBool::new(false),
             withdrawn: AtomicBool::new(false),
         })
     }
@@ -114,6 +116,12 @@ impl Host {
     /// Lets others use a local drive from now on.
     pub fn seat(&self, seat: (u16, u16, u8), drive: Arc<dyn Drive>) {
         self.seats.write().insert(seat, drive);
+    }
+
+    /// This node is to stop soon: others hear that its drives are read-only, and code what is new for the rest. What they
+    /// write all the same is taken.
+    pub fn retire(&self) {
+        self.retired.store(true, Ordering::Relaxed);
     }
 
     /// This node is about to stop: others hear that it has no drives, and begin nothing new with them.
@@ -143,6 +151,14 @@ impl Host {
         let seats = self.seats.read();
         let seat = |(seat, drive): (&SeatId, &Arc<dyn Drive>)| (*seat, Arc::clone(drive));
         seats.iter().map(seat).collect()
+    }
+
+    /// How others are told that a drive fares.
+    pub(crate) fn status_of(&self, drive: &dyn Drive) -> Status {
+        match drive.status() {
+            Status::Online if self.retired.load(Ordering::Relaxed) => Status::ReadOnly,
+            status => status,
+        }
     }
 
     /// Serves one connection whose handshake is done under [`crate::Credentials::server`], until it

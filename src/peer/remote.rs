@@ -295,6 +295,10 @@ impl Drive for RemoteDrive {
     }
 
     fn stage(&self, data: DataId, register: Arc<Register>) -> Reply<Box<dyn Stage>> {
+        // That of a node which retires would take it, and be counted on.
+        if self.status() == Status::ReadOnly {
+            return Box::pin(async { Err(Error::ReadOnly) });
+        }
         self.ask(CONTROL_WITHIN, |seat| async move {
             let stage = RemoteStage::begin(seat, data, &register).await?;
             Ok(Box::new(stage) as Box<dyn Stage>)

@@ -124,7 +124,7 @@ impl Node for Session {
             // The status last: a drive that took the seat in between is no voter by what is told.
             let (position, peers) = drive.positions();
             let identity = drive.identity();
-            let (status, why) = codec::status(drive.status());
+            let (status, why) = codec::status(self.host.status_of(&*drive));
             wire::DriveState {
                 seat: Some(seat.into()),
                 deployment: Some(identity.deployment.to_bytes().into()),

@@ -250,6 +250,8 @@ fn sources(
 async fn leave(ties: Option<&Ties>, node: &ThisNode, config: &Config) {
     if let Some(ties) = ties {
         ties.hand_over().await;
+        // First, or what is written between heal's end and the news of the withdrawal may need these drives.
+        ties.retire().await;
         node.stay_for_heal(config.limits.drain_wait).await;
         ties.withdraw(config.limits.drain_wait).await;
     }

@@ -25,7 +25,7 @@ use crate::tls::Certificates;
 const SAY_EVERY: Duration = Duration::from_secs(1);
 /// How long other nodes may take to take over the slots of one that stops.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
-/// How long it takes until all others have heard that a node has no drives any more.
+/// How long it takes until all others have heard how a node's drives fare.
 const NEWS_TAKES: Duration = Duration::from_millis(700);
 
 /// What this node tells the others of itself.
@@ -142,6 +142,12 @@ impl Ties {
         if timeout(HAND_OVER_WITHIN, handed_over).await.is_err() {
             tracing::warn!("nobody took over the slots of this node: others will when it is gone");
         }
+    }
+
+    /// Has the others write nothing that needs this node's drives. They still read them.
+    pub(crate) async fn retire(&self) {
+        self.host.retire();
+        sleep(NEWS_TAKES).await;
     }
 
     /// Takes its drives from the others. Their uploads need them to the end, and are given so long.
