@@ -110,6 +110,8 @@ def a_node_stays_for_what_was_written_while_disks_hang(plan):
         equal(goes.plain("GET", "/minio/health/cluster?maintenance=true")[0], 412, "the probe of another node")
         stopping = aside.submit(goes.stop)
         soon("what is new does without the node", lambda: not put())
+        # One that did not stay would be gone by then.
+        time.sleep(SLOW_SECONDS)
         equal(read(keys[0]), data, "the first object, while the node stays")
         disks[0].go_on()
         stopping.result()
