@@ -20,13 +20,12 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// One that nobody can guess.
+    /// One that nobody can guess, of letters and digits alone: a command line takes a word that
+    /// begins with a hyphen for a flag.
     pub fn random() -> Result<Self, getrandom::Error> {
         Ok(Self {
             access_key: text::<20>(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")?,
-            secret_key: text::<40>(
-                b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+-",
-            )?,
+            secret_key: text::<40>(b"abcdefghijklmnopqrstuvwxyz234567")?,
         })
     }
 }
@@ -60,5 +59,18 @@ impl fmt::Debug for Credential {
         f.debug_struct("Credential")
             .field("access_key", &self.access_key)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Credential;
+
+    #[test]
+    fn a_secret_that_is_made_has_letters_and_digits_alone() {
+        for _ in 0..100 {
+            let secret = Credential::random().unwrap().secret_key;
+            assert!(secret.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+        }
     }
 }

@@ -26,6 +26,7 @@ pub(crate) enum Word {
         /// Asked for if it is left out; empty to be anybody.
         access_key: Option<String>,
         /// Asked for if it is left out.
+        #[arg(allow_hyphen_values = true)]
         secret_key: Option<String>,
         /// How requests are signed.
         #[arg(long = "api", value_name = "S3v4", value_parser = ["S3v4", "s3v4", "S3V4"], default_value = "S3v4", hide = true)]

@@ -117,7 +117,7 @@ impl Sessions {
 #[derive(Args)]
 pub(crate) struct About {
     /// The secret key; one is made for a new access key if it is left out.
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     secret_key: Option<String>,
     /// A file of JSON with what it may do, of all that its user may.
     #[arg(long, value_name = "FILE")]
