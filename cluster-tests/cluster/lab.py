@@ -1,5 +1,6 @@
 """A cluster of real processes on this machine: nodes that start, die, hang, lose their drives or each other."""
 
+import collections
 import contextlib
 import functools
 import http.client
@@ -19,6 +20,8 @@ from network import Network
 from repair_checks import PUBLIC, empty, healed
 
 PORTS = range(9100, 10000)
+# The ports that were given out last. While a node is down its port is free, and a suite beside this one would take it.
+CLAIMS = collections.deque(maxlen=48)
 READY_SECONDS = 60
 
 # Names that lead to several addresses, as a round-robin name does. A connection takes the first that accepts.
@@ -269,12 +272,12 @@ def new_disk(drive):
 def loopback(nodes):
     """Addresses of this host with ports that follow each other."""
     for first in random.sample(PORTS[:-nodes], len(PORTS) - nodes):
-        with contextlib.ExitStack() as listeners:
-            try:
-                for port in range(first, first + nodes):
-                    listener = listeners.enter_context(socket.socket())
+        claims = {port: socket.socket(socket.AF_UNIX) for port in range(first, first + nodes)}
+        with contextlib.suppress(OSError):
+            for port, claim in claims.items():
+                claim.bind(f"\0sarsen-port-{port}")
+                with socket.socket() as listener:
                     listener.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        return [("127.0.0.1", port, ()) for port in range(first, first + nodes)]
+            CLAIMS.extend(claims.values())
+            return [("127.0.0.1", port, ()) for port in claims]
     raise AssertionError(f"no {nodes} free ports in {PORTS}")

@@ -10,7 +10,7 @@ from forming_checks import serves
 from harness import BINARY, PASSWORD, check, equal
 from lab import Lab, Node
 from plan import needs
-from repair_checks import PUBLIC
+from repair_checks import PUBLIC, flipped
 
 # Longer than nodes take that may serve.
 ALONE_SECONDS = 8
@@ -62,7 +62,7 @@ def a_backup_of_serving_nodes_is_restored(plan):
         for node in lab.alive():
             node.stop()
         before = files(first)
-        for wrong, why in [(whole[:-1], "damaged"), (whole[:99] + b"\0" + whole[100:], "damaged"), (b"PK", "no backup of a ledger")]:
+        for wrong, why in [(whole[:-1], "damaged"), (flipped(whole, 99), "damaged"), (b"PK", "no backup of a ledger")]:
             backup.write_bytes(wrong)
             refuses(why, first, "restore", backup)
         equal(files(first) == before, True, "a refused backup changed nothing")
