@@ -165,9 +165,10 @@ def secrets_are_made_policies_are_files_and_programs_have_keys(server):
     equal(made["accessKey"] in mc("admin", "user", "svcacct", "ls", "mycluster1", "nobodys-secret"), True, "the keys of the user")
     mc("admin", "accesskey", "edit", "mycluster1", made["accessKey"], "--secret-key", "-another-secret")
     refused("SignatureDoesNotMatch", program.get_object, Bucket=bucket, Key="k")
-    told = mc.records("alias", "set", "program", server.endpoint, made["accessKey"], "-another-secret", "--path", "on")[0]
+    url = f"http://127.0.0.1:{server.port}"
+    told = mc.records("alias", "set", "program", url, made["accessKey"], "-another-secret", "--path", "on")[0]
     equal((told["secretKey"], told["path"], mc("cat", f"program/{bucket}/k")), ("-another-secret", "on", "y"), "a secret that looks like a flag")
-    mc("alias", "set", "typed", server.endpoint, made["accessKey"], "--path", "on", given=b"-another-secret\n")
+    mc("alias", "set", "typed", url, made["accessKey"], "--path", "on", given=b"-another-secret\n")
     mc("admin", "accesskey", "rm", "mycluster1", made["accessKey"])
     equal(mc("admin", "accesskey", "ls", "mycluster1", "nobodys-secret"), "User: nobodys-secret", "the keys of the user")
 
