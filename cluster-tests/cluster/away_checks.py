@@ -227,15 +227,24 @@ def slow_transfers_outlive_the_restarts_of_other_nodes(lab):
     others[0].start()
     # Under the code for all drives again.
     lab.healed()
-    door.s3.put_object(Bucket=bucket, Key="slow", Body=data)
-    download, got = door.s3.get_object(Bucket=bucket, Key="slow")["Body"], b""
-    for node in others[:2]:
-        lab.spare(node)
-        node.kill()
-        got += download.read(12 * MIB)
-        node.start()
-        lab.healed()
-    equal(got + download.read() == data, True, "the download")
+    for recoded in (False, True):
+        door.s3.put_object(Bucket=bucket, Key="slow", Body=data)
+        download, got = door.s3.get_object(Bucket=bucket, Key="slow")["Body"], b""
+        for node in others[:2]:
+            lab.spare(node)
+            node.kill()
+            got += download.read(12 * MIB)
+            if recoded:
+                # Twelve drives take no row of 12+4: this codes the object anew, as the first touch of a new holder may.
+                soon("tags are taken", lambda: takes_tags(door, bucket))
+            node.start()
+            lab.healed()
+        equal(got + download.read() == data, True, "the download")
+
+
+def takes_tags(door, bucket):
+    with contextlib.suppress(ClientError):
+        return door.s3.put_object_tagging(Bucket=bucket, Key="slow", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
 
 
 @check

@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use drive::{Drive, Register, Row, RowsRequest, Want};
-use erasure::{Layout, ShardKey};
+use erasure::{Layout, ShardKey, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt};
+use parking_lot::Mutex;
 use quorum::ReadDecision;
 use tokio::runtime::Handle;
 use types::{ByteRange, DataId, Head, Kind, Placed, Slot, VersionId};
@@ -49,6 +50,8 @@ pub struct Found {
     frames: Vec<Option<Bytes>>,
     /// They hold the files of the first range that is read, which may be unlisted by a second try.
     readers: OnceLock<Readers>,
+    /// Where to find it again. Not for a holder that has the key's turn: it would wait for itself.
+    spot: Option<Spot>,
 }
 
 /// Where a read decision leads.
@@ -99,6 +102,7 @@ impl ErasureSet {
             slot: spot.slot,
             frames: frames_of(&head, &asked),
             readers: OnceLock::new(),
+            spot: Some(spot.clone()),
         })
     }
 
@@ -285,6 +289,7 @@ impl Found {
             slot: whose.slot,
             frames: vec![None; set.len()],
             readers: OnceLock::new(),
+            spot: None,
         }
     }
 
@@ -372,11 +377,13 @@ impl Found {
         let ahead = sending.ahead();
         let alone = range.len() >= APART_LEN_MIN && sending.has_a_core();
         let spans: Vec<_> = shards.layout.spans(range).collect();
+        let source = Arc::new(Source {
+            found: self,
+            extent: extent.clone(),
+            shards: Mutex::new(shards),
+        });
         let blocks = stream::iter(spans)
-            .map(move |span| {
-                let shards = shards.clone();
-                async move { shards.read(&span).await }
-            })
+            .map(move |span| Arc::clone(&source).read(span))
             .buffered(ahead);
         let mut check =
             whole.then(|| (crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme), 0));
@@ -412,6 +419,46 @@ impl Found {
             register: Arc::clone(&self.register),
             slot: self.slot,
         }
+    }
+}
+
+/// The shards that an extent is read from. A version that is coded anew meanwhile (decision 0006) has other ones, and
+/// the old ones stay only on drives that have kept them open since.
+struct Source {
+    found: Arc<Found>,
+    extent: Extent,
+    shards: Mutex<Shards>,
+}
+
+impl Source {
+    async fn read(self: Arc<Self>, mut span: StripeSpan) -> Result<Vec<Bytes>, Error> {
+        loop {
+            let shards = self.shards.lock().clone();
+            // A stripe has the same bytes under every code.
+            span.shard_len = shards.layout.shard_len(span.stripe);
+            let error = match shards.read(&span).await {
+                Err(error) => error,
+                read => return read,
+            };
+            // Boxed, since it is rare and would make every read large.
+            let anew = Box::pin(self.instead_of(&shards)).await;
+            *self.shards.lock() = anew.ok_or(error)?;
+        }
+    }
+
+    /// The shards that the same bytes have now, if those are others.
+    async fn instead_of(&self, old: &Shards) -> Option<Shards> {
+        let (set, spot, was) = (&old.set, self.found.spot.as_ref()?, &self.found.stored);
+        let now = set.find(spot, Some(was.version)).await.ok()?;
+        let bytes = |extent: &Extent| (extent.number, extent.size, extent.crc);
+        let mut extents = now.properties.extents.iter();
+        let extent = extents.find(|extent| bytes(extent) == bytes(&self.extent))?;
+        // A null version that was overwritten has another birth.
+        let is_anew = now.head.born == was.born && extent.data != old.data;
+        (is_anew && extent.placed == Placed::File).then(|| Shards {
+            proof: old.proof,
+            ..set.shards(&spot.register, spot.slot, extent)
+        })
     }
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::Fault;
+use futures_util::{StreamExt, TryStreamExt};
 use store::Error;
+use types::ByteRange;
 
 use crate::rig::{
     Rig, calm, content, find, get, grant, heads, names, put, put_of, slot_of, try_put,
@@ -29,6 +31,34 @@ async fn what_no_drive_knows_to_be_settled_is_read_with_a_drive_away() {
         calm().await;
         assert_eq!(get(&rig.store(3), "k").await, Ok(content(size, 1)));
         assert_eq!(names(&next).await, ["k"]);
+    }
+}
+
+/// Fails if a download ends with the shards that it began with, or goes on with those of another object.
+#[tokio::test(start_paused = true)]
+async fn a_download_follows_its_version_to_another_code() {
+    for overwritten in [false, true] {
+        let (rig, bytes) = (Rig::new(3, 1), content((6 << 20) + 5, 1));
+        let store = rig.store(1);
+        put(&store, "k", &bytes).await;
+        let found = find(&store, "k").await.unwrap();
+        let mut download = Box::pin(found.stream(ByteRange::whole(bytes.len() as u64)));
+        let first = download.next().await.unwrap().unwrap();
+        rig.twins[1].fail(Fault::Offline);
+        let next = rig.store(2);
+        assert_eq!(find(&next, "k").await.unwrap().head.geometry.parity(), 2);
+        if overwritten {
+            put(&next, "k", &content(bytes.len(), 2)).await;
+        }
+        calm().await;
+        rig.twins[0].fail(Fault::Offline);
+        let mut got = first.to_vec();
+        let ended = download.try_for_each(|piece| {
+            got.extend_from_slice(&piece);
+            std::future::ready(Ok(()))
+        });
+        assert_eq!(ended.await.is_err(), overwritten);
+        assert!(bytes.starts_with(&got) && (got.len() < bytes.len()) == overwritten);
     }
 }
 
