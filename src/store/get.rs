@@ -440,23 +440,32 @@ impl Source {
                 Err(error) => error,
                 read => return read,
             };
-            // Boxed, since it is rare and would make every read large.
-            let anew = Box::pin(self.instead_of(&shards)).await;
-            *self.shards.lock() = anew.ok_or(error)?;
+            // In a task: a read that is ahead stands still with its client, and a lookup may have the key's turn.
+            let source = Arc::clone(&self);
+            let now = tokio::spawn(async move { source.look_up(shards.proof).await });
+            if let Ok(Some(now)) = now.await
+                && now.data != shards.data
+            {
+                *self.shards.lock() = now;
+            }
+            if self.shards.lock().data == shards.data {
+                return Err(error);
+            }
         }
     }
 
-    /// The shards that the same bytes have now, if those are others.
-    async fn instead_of(&self, old: &Shards) -> Option<Shards> {
-        let (set, spot, was) = (&old.set, self.found.spot.as_ref()?, &self.found.stored);
+    /// The shards that the same bytes have now.
+    async fn look_up(&self, proof: Proof) -> Option<Shards> {
+        let (set, was) = (&self.found.set, &self.found.stored);
+        let spot = self.found.spot.as_ref()?;
         let now = set.find(spot, Some(was.version)).await.ok()?;
         let bytes = |extent: &Extent| (extent.number, extent.size, extent.crc);
         let mut extents = now.properties.extents.iter();
         let extent = extents.find(|extent| bytes(extent) == bytes(&self.extent))?;
         // A null version that was overwritten has another birth.
-        let is_anew = now.head.born == was.born && extent.data != old.data;
-        (is_anew && extent.placed == Placed::File).then(|| Shards {
-            proof: old.proof,
+        let is_same = now.head.born == was.born && extent.placed == Placed::File;
+        is_same.then(|| Shards {
+            proof,
             ..set.shards(&spot.register, spot.slot, extent)
         })
     }
