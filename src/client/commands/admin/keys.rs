@@ -113,11 +113,19 @@ impl Sessions {
     }
 }
 
+/// A secret may begin with a hyphen. A word that begins with two is the flag behind one that was forgotten.
+fn no_flag(word: &str) -> Result<String, &'static str> {
+    match word.starts_with("--") {
+        true => Err("this is a flag, and the secret key is missing"),
+        false => Ok(word.to_owned()),
+    }
+}
+
 /// What can be said of an access key.
 #[derive(Args)]
 pub(crate) struct About {
     /// The secret key; one is made for a new access key if it is left out.
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, allow_hyphen_values = true, value_parser = no_flag)]
     secret_key: Option<String>,
     /// A file of JSON with what it may do, of all that its user may.
     #[arg(long, value_name = "FILE")]
