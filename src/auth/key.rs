@@ -21,6 +21,11 @@ impl AccessKey {
         (fits && text.bytes().all(legal)).then(|| Self(text.to_owned()))
     }
 
+    /// A new one, in capitals and digits as those of AWS are.
+    pub fn of_random(random: &[u8; 20]) -> Self {
+        Self(spell(random, b'A'))
+    }
+
     /// The key as text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -49,6 +54,11 @@ impl SecretKey {
         Self(Zeroizing::new(text.into()))
     }
 
+    /// A new one of 200 bits, in letters and digits alone: a command line takes a word that begins with a hyphen for a flag.
+    pub fn of_random(random: &[u8; 40]) -> Self {
+        Self::new(spell(random, b'a'))
+    }
+
     /// The secret itself: to seal it, or to print it the one time it is made.
     pub fn reveal(&self) -> &str {
         &self.0
@@ -69,6 +79,15 @@ impl fmt::Debug for SecretKey {
     }
 }
 
+/// Five bits of each byte, in the alphabet of base32 (RFC 4648, 6) with letters from `first` on.
+fn spell(random: &[u8], first: u8) -> String {
+    let letter = |byte: &u8| match byte % 32 {
+        value @ ..26 => first + value,
+        value => b'2' + value - 26,
+    };
+    random.iter().map(letter).map(char::from).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,6 +105,18 @@ mod tests {
         ] {
             assert!(AccessKey::parse(good).is_some(), "{good}");
         }
+    }
+
+    #[test]
+    fn keys_that_are_made_have_letters_and_digits_alone_each_as_likely() {
+        let secret = |byte| SecretKey::of_random(&[byte; 40]).reveal()[..1].to_owned();
+        let name = |byte| AccessKey::of_random(&[byte; 20]).as_str()[..1].to_owned();
+        let alphabets = "abcdefghijklmnopqrstuvwxyz234567".repeat(8);
+        assert_eq!((0..=255).map(secret).collect::<String>(), alphabets);
+        assert_eq!(
+            (0..=255).map(name).collect::<String>(),
+            alphabets.to_uppercase()
+        );
     }
 
     #[test]

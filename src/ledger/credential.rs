@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use auth::{AccessKey, SecretKey};
 use serde::{Deserialize, Serialize};
 
 /// The user and password that everybody knows.
@@ -20,12 +21,14 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// One that nobody can guess, of letters and digits alone: a command line takes a word that
-    /// begins with a hyphen for a flag.
+    /// One that nobody can guess.
     pub fn random() -> Result<Self, getrandom::Error> {
+        let (mut name, mut secret) = ([0; 20], [0; 40]);
+        getrandom::fill(&mut name)?;
+        getrandom::fill(&mut secret)?;
         Ok(Self {
-            access_key: text::<20>(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")?,
-            secret_key: text::<40>(b"abcdefghijklmnopqrstuvwxyz234567")?,
+            access_key: AccessKey::of_random(&name).to_string(),
+            secret_key: SecretKey::of_random(&secret).reveal().to_owned(),
         })
     }
 }
@@ -43,34 +46,10 @@ pub fn weakness(secret: &str) -> Option<String> {
     })
 }
 
-/// Random text over an alphabet whose size is a power of two, so that each letter is as likely.
-fn text<const LEN: usize>(alphabet: &[u8]) -> Result<String, getrandom::Error> {
-    let mut bytes = [0; LEN];
-    getrandom::fill(&mut bytes)?;
-    let letter = |byte: u8| {
-        let letter = alphabet.get(usize::from(byte) % alphabet.len());
-        char::from(letter.copied().unwrap_or(b'A'))
-    };
-    Ok(bytes.into_iter().map(letter).collect())
-}
-
 impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credential")
             .field("access_key", &self.access_key)
             .finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Credential;
-
-    #[test]
-    fn a_secret_that_is_made_has_letters_and_digits_alone() {
-        for _ in 0..100 {
-            let secret = Credential::random().unwrap().secret_key;
-            assert!(secret.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-        }
     }
 }

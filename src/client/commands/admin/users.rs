@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use auth::SecretKey;
 use clap::{Args, Subcommand};
 use http::Method;
 use serde::Deserialize;
@@ -146,11 +145,11 @@ async fn each(
     Ok(())
 }
 
-/// One that nobody guesses, and that no command line takes for a flag.
+/// One that nobody guesses.
 pub(crate) fn strong_secret() -> Result<String, Error> {
-    let mut random = [0; 30];
+    let mut random = [0; 40];
     getrandom::fill(&mut random).map_err(|error| std::io::Error::other(error.to_string()))?;
-    Ok(URL_SAFE_NO_PAD.encode(random).replace(['-', '_'], "0"))
+    Ok(SecretKey::of_random(&random).reveal().to_owned())
 }
 
 async fn add(
@@ -261,17 +260,4 @@ async fn record(
         member_of.extend(groups.get(group).cloned());
     }
     json!({ "accessKey": name, "policyName": user.policy_name, "userStatus": user.status, "memberOf": member_of })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::strong_secret;
-
-    #[test]
-    fn a_secret_that_is_made_has_letters_and_digits_alone() {
-        for _ in 0..100 {
-            let secret = strong_secret().unwrap();
-            assert!(secret.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-        }
-    }
 }
