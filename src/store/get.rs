@@ -44,14 +44,13 @@ pub struct Found {
     /// The head by which drives are asked for more: callers may unveil the entity tag of theirs.
     stored: Head,
     set: Arc<ErasureSet>,
-    register: Arc<Register>,
-    slot: Slot,
+    spot: Spot,
     /// The frames of an inline object, by place, as far as they came with the answers.
     frames: Vec<Option<Bytes>>,
     /// They hold the files of the first range that is read, which may be unlisted by a second try.
     readers: OnceLock<Readers>,
-    /// Where to find it again. Not for a holder that has the key's turn: it would wait for itself.
-    spot: Option<Spot>,
+    /// Whether it may be looked up again. Not by a holder that has the key's turn: it would wait for itself.
+    may_look_up: bool,
 }
 
 /// Where a read decision leads.
@@ -98,11 +97,10 @@ impl ErasureSet {
             properties,
             stored: head,
             set: Arc::clone(self),
-            register: Arc::clone(&spot.register),
-            slot: spot.slot,
+            spot: spot.clone(),
             frames: frames_of(&head, &asked),
             readers: OnceLock::new(),
-            spot: Some(spot.clone()),
+            may_look_up: true,
         })
     }
 
@@ -285,11 +283,10 @@ impl Found {
             properties,
             stored: head,
             set: Arc::clone(set),
-            register: Arc::clone(&whose.register),
-            slot: whose.slot,
+            spot: Spot::bare(Arc::clone(&whose.register), whose.slot),
             frames: vec![None; set.len()],
             readers: OnceLock::new(),
-            spot: None,
+            may_look_up: false,
         }
     }
 
@@ -370,7 +367,7 @@ impl Found {
         let set = &self.set;
         let shards = Shards {
             proof,
-            ..set.shards_of(readers, &self.register, self.slot, &extent)
+            ..set.shards_of(readers, &self.spot.register, self.spot.slot, &extent)
         };
         let whole = proof == Proof::Frames && range == ByteRange::whole(extent.size);
         let sending = Sending::begin(&self.set);
@@ -416,8 +413,8 @@ impl Found {
 
     fn place(&self) -> inline::Whose {
         inline::Whose {
-            register: Arc::clone(&self.register),
-            slot: self.slot,
+            register: Arc::clone(&self.spot.register),
+            slot: self.spot.slot,
         }
     }
 }
@@ -457,7 +454,7 @@ impl Source {
     /// The shards that the same bytes have now.
     async fn look_up(&self, proof: Proof) -> Option<Shards> {
         let (set, was) = (&self.found.set, &self.found.stored);
-        let spot = self.found.spot.as_ref()?;
+        let spot = self.found.may_look_up.then_some(&self.found.spot)?;
         let now = set.find(spot, Some(was.version)).await.ok()?;
         let bytes = |extent: &Extent| (extent.number, extent.size, extent.crc);
         let mut extents = now.properties.extents.iter();
