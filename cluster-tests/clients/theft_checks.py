@@ -53,6 +53,7 @@ def the_secret_moves_off_the_drives():
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 10)
         server.stop()
+        equal("any 2 of which give it away: name a SARSEN_STATE_DIR" in server.log.read_text(), True, "the warning of the first start")
         state = server.home / "state"
         server.variables["SARSEN_STATE_DIR"] = str(state)
         server.start().stop()

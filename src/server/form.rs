@@ -323,7 +323,7 @@ impl Looked {
         note_mounts(&self.seats);
         // From now on an empty drive is a replacement.
         formed.options.fresh = Standing::Joining;
-        formed.warn_of_whole_shares();
+        formed.warn_of_shares();
         Ok(formed)
     }
 

@@ -117,15 +117,17 @@ impl Formed {
         !cleared.contains(&Some(false))
     }
 
-    /// Says so if each drive of a new node has the whole secret.
-    pub(super) fn warn_of_whole_shares(&self) {
-        if self.fresh
-            && matches!(self.keeping, Keeping::Shares)
-            && threshold(self.own().count()) == 1
-        {
-            tracing::warn!(
-                "the cluster secret lies whole on each drive: name a SARSEN_STATE_DIR to keep it elsewhere"
-            );
+    /// Tells a new node that was given no other place what its drives give away.
+    pub(super) fn warn_of_shares(&self) {
+        if !self.fresh || !matches!(self.keeping, Keeping::Shares) {
+            return;
         }
+        let lies = match threshold(self.own().count()) {
+            1 => "whole on each drive".to_owned(),
+            needed => format!("in shares on the drives, any {needed} of which give it away"),
+        };
+        tracing::warn!(
+            "the cluster secret lies {lies}: name a SARSEN_STATE_DIR to keep it elsewhere"
+        );
     }
 }
