@@ -16,6 +16,8 @@ x-node: &node
     MINIO_ROOT_USER: ${MINIO_ROOT_USER:-admin}
     MINIO_ROOT_PASSWORD_FILE: /lab/password
     MINIO_CERTS_DIR: /lab/certs
+    # The cluster secret, which opens the drives and so is not kept on them.
+    SARSEN_STATE_DIR: /state
   depends_on:
     prepare:
       condition: service_completed_successfully
@@ -24,19 +26,19 @@ services:
   node1:
     <<: *node
     hostname: node1
-    volumes: ["lab:/lab:ro", "node1-1:/data1", "node1-2:/data2", "node1-3:/data3", "node1-4:/data4"]
+    volumes: ["lab:/lab:ro", "node1-state:/state", "node1-1:/data1", "node1-2:/data2", "node1-3:/data3", "node1-4:/data4"]
   node2:
     <<: *node
     hostname: node2
-    volumes: ["lab:/lab:ro", "node2-1:/data1", "node2-2:/data2", "node2-3:/data3", "node2-4:/data4"]
+    volumes: ["lab:/lab:ro", "node2-state:/state", "node2-1:/data1", "node2-2:/data2", "node2-3:/data3", "node2-4:/data4"]
   node3:
     <<: *node
     hostname: node3
-    volumes: ["lab:/lab:ro", "node3-1:/data1", "node3-2:/data2", "node3-3:/data3", "node3-4:/data4"]
+    volumes: ["lab:/lab:ro", "node3-state:/state", "node3-1:/data1", "node3-2:/data2", "node3-3:/data3", "node3-4:/data4"]
   node4:
     <<: *node
     hostname: node4
-    volumes: ["lab:/lab:ro", "node4-1:/data1", "node4-2:/data2", "node4-3:/data3", "node4-4:/data4"]
+    volumes: ["lab:/lab:ro", "node4-state:/state", "node4-1:/data1", "node4-2:/data2", "node4-3:/data3", "node4-4:/data4"]
 
   balancer:
     image: sarsen-lab
@@ -58,18 +60,22 @@ services:
 
 volumes:
   lab:
+  node1-state:
   node1-1:
   node1-2:
   node1-3:
   node1-4:
+  node2-state:
   node2-1:
   node2-2:
   node2-3:
   node2-4:
+  node3-state:
   node3-1:
   node3-2:
   node3-3:
   node3-4:
+  node4-state:
   node4-1:
   node4-2:
   node4-3:

@@ -1,5 +1,6 @@
 """The README's commands do what it says, and dependencies are those that may come in."""
 
+import glob
 import json
 import os
 import re
@@ -50,6 +51,8 @@ def the_demo_stores_fetches_and_stops():
                               timeout=900, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         equal((done.returncode, "bytes came back" in done.stdout, "stopped" in done.stdout), (0, True, True), done.stdout[-1000:])
         equal(os.path.exists(f"{home}/data/server.pid"), False, "the process id is left")
+        secrets = [os.path.relpath(path, home) for name in ("cluster-secret", "sarsen.share") for path in glob.glob(f"{home}/data/*/{name}")]
+        equal(secrets, ["data/state/cluster-secret"], "where the cluster secret is")
     finally:
         shutil.rmtree(home, ignore_errors=True)
 
