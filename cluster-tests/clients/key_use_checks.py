@@ -9,12 +9,12 @@ import subprocess
 
 from authority import openssl
 from client_checks import client
-from harness import BINARY, PASSWORD, Server, body, check, equal, refused, soon
-from key_protocols import Kes
+from harness import BINARY, PASSWORD, REGION, Server, body, check, equal, refused, soon
+from key_protocols import AwsGate, Kes
 from key_server_checks import MISSING, UNAVAILABLE, Node
-from key_servers import Bao
+from key_servers import Bao, Moto
 from key_step_checks import ended_job
-from rewrap_checks import ALIAS, ask, restart, static
+from rewrap_checks import ALIAS, ask, batch, restart, static
 from sse_checks import CANARY, does_not_start, found_nowhere, memory
 
 
@@ -190,6 +190,21 @@ def a_key_server_may_show_the_certificate_that_openssl_makes_in_one_step():
             node.use(settings)
             node.key("create", "main")
             node.works()
+
+
+@check
+def objects_under_an_arn_or_an_alias_leave_aws_by_batch_jobs():
+    with Node(drives=1) as node, Moto(node.tls) as moto, AwsGate(moto) as gate:
+        aws = node.settings("SARSEN_KMS_AWS", gate.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret")
+        node.use(aws)
+        node.key("create", "main")
+        names = ["alias/main", moto.kms.describe_key(KeyId="alias/main")["KeyMetadata"]["Arn"]]
+        equal([node.put(name) for name in names], [None, None], "writes")
+        node.use({**aws, **static("one")}, SARSEN_KMS_SOURCE="static")
+        equal([batch(node, node.name, "mine", kmskey=name) for name in names], [1, 1], "objects of each job")
+        node.mc("admin", "kms", "rewrap", ALIAS)
+        node.use(static("one"))
+        equal(node.get(), None, "without AWS")
 
 
 @check
