@@ -9,7 +9,7 @@ from away_checks import whole_without
 from clocks import HOUR
 from damage_checks import fill, verify
 from harness import Server, check, equal, soon
-from lab import loopback
+from lab import loopback, seeing
 from plan import needs
 
 SAYS_SECONDS = 30
@@ -341,7 +341,7 @@ def a_pattern_forms_a_cluster_of_containers(plan):
         pattern = f"http://127.0.0.1:{{{ports[0]}...{ports[1]}}}{paths}/drive{{1...{plan.drives}}}"
         for node in lab.nodes:
             node.arguments = [pattern]
-            node.within = ("unshare", "--mount", "sh", "-c", f'mount --bind {node.home} {paths} && exec "$@"', "sh")
+            node.within = seeing(node.home, paths)
         lab.start()
         serves(lab, [], pattern)
         equal(subprocess.run(["ls", paths], capture_output=True).stdout, b"", "what was written outside of the containers")

@@ -9,7 +9,7 @@ from deployment_checks import call
 from effect_checks import empty_a_pool_and_fill_it_again
 from forming_checks import says
 from harness import check, equal, soon
-from lab import Node, loopback
+from lab import Node, loopback, seeing
 from ledger_checks import ledger, refuses
 from load import Load
 from plan import needs
@@ -17,8 +17,6 @@ from pool_checks import SIZES, body, fill, order, same
 from repair_checks import empty
 
 MOVE_SECONDS = 180
-# All nodes are told the same paths, as on machines of their own: each sees its own directories there.
-ENTER = 'mount --bind "$0" "$1" && shift && exec "$@"'
 
 
 class Pools:
@@ -32,7 +30,7 @@ class Pools:
             for number, (host, port, _) in enumerate(loopback(count + later), 1):
                 node = Node(number, host, port, 0)
                 undo.push(node.__exit__)
-                node.within = ["unshare", "-m", "sh", "-c", ENTER, node.home, self.common]
+                node.within = seeing(node.home, self.common)
                 node.log.touch()
                 self.nodes.append(node)
             self.nodes, self.later = self.nodes[:count], self.nodes[count:]
