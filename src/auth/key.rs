@@ -109,13 +109,21 @@ mod tests {
 
     #[test]
     fn keys_that_are_made_have_letters_and_digits_alone_each_as_likely() {
-        let secret = |byte| SecretKey::of_random(&[byte; 40]).reveal()[..1].to_owned();
-        let name = |byte| AccessKey::of_random(&[byte; 20]).as_str()[..1].to_owned();
-        let alphabets = "abcdefghijklmnopqrstuvwxyz234567".repeat(8);
-        assert_eq!((0..=255).map(secret).collect::<String>(), alphabets);
+        let secret = |byte| SecretKey::of_random(&[byte; 40]).reveal().to_owned();
+        let name = |byte| AccessKey::of_random(&[byte; 20]).to_string();
+        let letters = "abcdefghijklmnopqrstuvwxyz234567".repeat(8);
+        let each = |len| {
+            letters
+                .chars()
+                .flat_map(move |it| std::iter::repeat_n(it, len))
+        };
+        assert_eq!(
+            (0..=255).map(secret).collect::<String>(),
+            each(40).collect::<String>()
+        );
         assert_eq!(
             (0..=255).map(name).collect::<String>(),
-            alphabets.to_uppercase()
+            each(20).collect::<String>().to_uppercase()
         );
     }
 
