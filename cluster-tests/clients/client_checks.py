@@ -163,8 +163,7 @@ def secrets_are_made_policies_are_files_and_programs_have_keys(server):
     refused("InvalidAccessKeyId", program.get_object, Bucket=bucket, Key="k")
     mc("admin", "accesskey", "enable", "mycluster1", made["accessKey"])
     equal(made["accessKey"] in mc("admin", "user", "svcacct", "ls", "mycluster1", "nobodys-secret"), True, "the keys of the user")
-    code, _, complaint = mc.ended("admin", "accesskey", "edit", "mycluster1", made["accessKey"], "--secret-key", "--insecure")
-    equal((code != 0, "the secret key is missing" in complaint), (True, True), f"a flag in the place of a secret: {complaint}")
+    mc.refused("the secret key is missing", "admin", "accesskey", "edit", "mycluster1", made["accessKey"], "--secret-key", "--insecure")
     mc("admin", "accesskey", "edit", "mycluster1", made["accessKey"], "--secret-key", "-another-secret")
     refused("SignatureDoesNotMatch", program.get_object, Bucket=bucket, Key="k")
     url = f"http://127.0.0.1:{server.port}"
