@@ -20,9 +20,9 @@ RUN apt-get update -q \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=builder /source/sarsen /usr/bin/
 COPY docker/docker-entrypoint.sh docker/sarsen-health /usr/bin/
-# Any user may run it: /data takes files from everybody, and certificates may lie in root's home.
+# Any user may run it: volumes at /data and /state take files from everybody, and certificates may lie in root's home.
 RUN ln -s sarsen /usr/bin/minio && ln -s sarsen /usr/bin/mc && minio --version && mc --version \
-    && mkdir -m 1777 /data && chmod 711 /root
+    && mkdir -m 1777 /data /state && chmod 711 /root
 VOLUME /data
 EXPOSE 9000 9001
 HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["sarsen-health"]
