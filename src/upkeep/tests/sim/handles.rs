@@ -12,8 +12,8 @@ use drive::{Error, Reply, Stage, Staged};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::chance::Chance;
 use crate::net::{Net, Process};
+use crate::world::Plan;
 
 /// How long a stage or a reader may outlast all requests: longer than anybody waits for an answer.
 const CLOSED_WITHIN: Duration = Duration::from_secs(300);
@@ -72,7 +72,7 @@ pub(crate) async fn all_closed(net: &Net) -> Result<(), String> {
 
 #[tokio::test(start_paused = true)]
 async fn what_the_living_never_close_is_a_leak() {
-    let net = Net::new(1, 1, Chance::new(0, 0));
+    let net = Net::new(&Plan::new(0));
     let process = net.start(0);
     let slow = net.handles.open(process, "slow".to_owned());
     let close = async move {

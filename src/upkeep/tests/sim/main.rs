@@ -117,9 +117,13 @@ fn one_world() {
     played.join().unwrap()
 }
 
-/// A drive lies in any world if that is asked for.
+/// Any world is a duel, or has a drive that lies, if that is asked for.
 fn plan_of(seed: u64, mutant: Option<Mutant>) -> Plan {
-    let plan = Plan::new(seed);
+    let plan = match asked("SARSEN_SIM_DUELS").is_some() || mutant.is_some_and(Mutant::takes_a_duel)
+    {
+        true => Plan::duel(seed),
+        false => Plan::new(seed),
+    };
     Plan {
         mutant,
         lies: plan.lies || asked("SARSEN_SIM_LIES").is_some(),
@@ -140,6 +144,7 @@ fn play(plan: &Plan) -> Result<String, String> {
         .args(["--exact", "one_world", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
+        .envs(plan.duel.then_some(("SARSEN_SIM_DUELS", "1")))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -56,6 +56,8 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::HealInTurn), 889),
     (Mutant::LeftOut(Rule::CollectLater), 2329),
     (Mutant::LeftOut(Rule::LeftoversAreVoid), 1203),
+    (Mutant::LeftOut(Rule::OneLease), 1401),
+    (Mutant::ReadUnraised, 688),
     (Mutant::EmptyVotes, 215),
     (Mutant::TakeAnyFence, 173),
     (Mutant::DropOlder, 3),
@@ -68,10 +70,8 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::DrainUnheard, 1249),
 ];
 
-/// Those for which no seed is noted yet, and the test that catches them. Each needs several rare things at once,
-/// such as three leases of one key, or a message that outlasts a collection; a few hundred worlds had none.
+/// Those for which no seed is noted, and the test that catches them. `README.md` says what each would take.
 pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
-    (Mutant::ReadUnraised, "store: contest::a_raise_that"),
     (
         Mutant::FencesFromPeers,
         "store: replaced::an_empty_drive_with",
@@ -88,15 +88,16 @@ pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
         Mutant::LeftOut(Rule::FinishUnderNewOrder),
         "store: holders::a_row_that_is_finished",
     ),
-    (
-        Mutant::LeftOut(Rule::OneLease),
-        "store: holders::an_order_by_another_lease",
-    ),
 ];
 
 impl Mutant {
     fn is(which: Option<Self>, this: Self) -> bool {
         which == Some(this)
+    }
+
+    /// Whether it is looked for in duels: it takes several leases of one key within one request.
+    pub(crate) fn takes_a_duel(self) -> bool {
+        matches!(self, Self::ReadUnraised | Self::LeftOut(Rule::OneLease))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::node::holder;
 use crate::world::{MIRRORS, World};
 
 /// The kinds of trouble that a world has.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Troubles {
     /// Processes are killed and start again.
     kills: bool,
@@ -53,6 +53,16 @@ impl Troubles {
             mirrors: chance.one_in(3),
             forgets: chance.one_in(8),
             doubts: chance.one_in(2),
+        }
+    }
+
+    /// Nothing that holds the ledger up.
+    pub(crate) fn of_a_duel(chance: &mut Chance) -> Self {
+        Self {
+            drives: chance.one_in(2),
+            replaces: chance.one_in(5),
+            doubts: true,
+            ..Self::default()
         }
     }
 }
@@ -231,16 +241,19 @@ pub(crate) async fn doubt(world: Arc<World>, mut chance: Chance) {
     if !plan.troubles.doubts {
         return;
     }
+    let rest = plan.rest_max + if plan.duel { 0 } else { 300 };
     loop {
-        sleep(chance.millis(1, 300 + plan.rest_max)).await;
+        sleep(chance.millis(1, rest)).await;
         let Some(rooms) = world.rooms(chance.below(plan.nodes)) else {
             continue;
         };
         let (node, start) = holder(&world, rooms.process);
+        let one = chance.below(plan.keys);
+        let keys = (0..plan.keys).filter(|key| *key == one || plan.duel);
         let grants = vec![Grant {
             node: node.as_u64(),
             start: start.as_u64(),
-            slots: vec![world.slot(chance.below(plan.keys)).number()],
+            slots: keys.map(|key| world.slot(key).number()).collect(),
         }];
         propose(&world, rooms.process.node, Command::Lease { grants }).await;
     }

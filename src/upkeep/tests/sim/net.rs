@@ -20,6 +20,7 @@ use types::{Head, Order, VersionId};
 
 use crate::chance::Chance;
 use crate::handles::Handles;
+use crate::world::Plan;
 
 /// Whatever is asked of a process is answered sooner.
 const WORK_MAX: Duration = Duration::from_secs(240);
@@ -79,6 +80,8 @@ pub(crate) struct Net {
     began: Instant,
     /// How long a message takes at most, in milliseconds, but for one in some.
     delay_max: usize,
+    /// Whether all data is as slow as those few.
+    duel: bool,
     /// What must never be said.
     alarm: Mutex<Option<String>>,
     /// What came to drives, and when something new last did.
@@ -90,9 +93,10 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    pub(crate) fn new(nodes: usize, delay_max: usize, chance: Chance) -> Arc<Self> {
+    pub(crate) fn new(plan: &Plan) -> Arc<Self> {
+        let nodes = plan.nodes;
         let links = Links {
-            chance,
+            chance: Chance::new(plan.seed, 1),
             lives: vec![0; nodes],
             starts: 0,
             cut: BTreeSet::new(),
@@ -105,7 +109,8 @@ impl Net {
             links: Mutex::new(links),
             changes: Notify::new(),
             began: Instant::now(),
-            delay_max,
+            delay_max: plan.delay_max,
+            duel: plan.duel,
             alarm: Mutex::default(),
             orders: Mutex::default(),
             records: Mutex::default(),
@@ -299,7 +304,8 @@ impl Net {
         let mut links = self.links.lock();
         links.messages += 1;
         // Most are as fast as that, and a few may be overtaken by whatever happens meanwhile.
-        let most = match links.chance.below(64) {
+        let all_are_late = self.duel && traffic == Traffic::Data;
+        let most = match links.chance.below(if all_are_late { 4 } else { 64 }) {
             0 => usual * 100,
             1..=3 => usual * 10,
             _ => usual,

@@ -60,6 +60,7 @@ impl Client {
     /// Lists the versions of a key, the oldest first; none if nobody would say.
     pub(crate) async fn versions(&self, number: usize) -> Result<Vec<Order>, String> {
         let before = self.history.versions.lock()[number].clone();
+        let begun = self.world.net.age();
         let keys = ListRequest {
             bucket: self.bucket,
             prefix: key(number).as_str().to_owned(),
@@ -79,6 +80,7 @@ impl Client {
             ListedVersion::Prefix(_) => None,
         });
         let listed = listed.collect();
+        tracing::debug!(at = ?self.world.net.age(), ?begun, "key{number} has {listed:?}");
         let judged = self.history.versions.lock()[number].listed(&before, &listed);
         judged.map_err(|wrong| format!("key {number}: {wrong}"))?;
         Ok(listed.into_iter().collect())

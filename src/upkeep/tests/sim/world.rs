@@ -46,6 +46,8 @@ pub(crate) struct Plan {
     /// The most that it rests in between, in milliseconds.
     pub(crate) rest_max: usize,
     pub(crate) delay_max: usize,
+    /// Whether nodes take all keys from each other again and again, and most messages may outlast a lease.
+    pub(crate) duel: bool,
     /// The drive that is damaged or replaced: its set and place. Others may lack what it has.
     pub(crate) victim: (usize, usize),
     /// Whether each set is a pool.
@@ -73,6 +75,36 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// For what takes several leases of one key within one request. Most have versions: each names the one before it,
+    /// and so shows what its holder knew.
+    pub(crate) fn duel(seed: u64) -> Self {
+        let mut chance = Chance::new(seed, 9);
+        let (nodes, data, parity) = chance.pick(&[(3, 1, 2), (3, 1, 2), (3, 1, 2), (4, 2, 2)]);
+        Self {
+            nodes,
+            sets: 1,
+            geometry: Geometry::new(data, parity).unwrap(),
+            victim: (0, chance.below(nodes)),
+            keys: chance.pick(&[1, 2, 3]),
+            clients: 8,
+            acts: 16,
+            rest_max: chance.pick(&[100, 200]),
+            delay_max: chance.pick(&[5, 10]),
+            duel: true,
+            pools: false,
+            versioning: if chance.one_in(4) {
+                Versioning::Off
+            } else {
+                Versioning::Enabled
+            },
+            buckets: false,
+            lag_max: chance.pick(&[5, 50, 200]),
+            look_every: chance.millis(10, 200),
+            troubles: Troubles::of_a_duel(&mut chance),
+            ..Self::new(seed)
+        }
+    }
+
     pub(crate) fn new(seed: u64) -> Self {
         let mut chance = Chance::new(seed, 0);
         // Nodes, data and parity shards.
@@ -97,6 +129,7 @@ impl Plan {
             acts: 10 + chance.below(20),
             rest_max: chance.pick(&[50, 300, 1_000]),
             delay_max: chance.pick(&[1, 10, 60]),
+            duel: false,
             pools: sets > 1 && !chance.one_in(3),
             versioning: if chance.one_in(4) {
                 Versioning::Enabled
@@ -145,7 +178,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(plan: Plan) -> Arc<Self> {
-        let net = Net::new(plan.nodes, plan.delay_max, Chance::new(plan.seed, 1));
+        let net = Net::new(&plan);
         let world = Self {
             mirrors: Vec::new(),
             states: Mutex::default(),
