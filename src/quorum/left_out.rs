@@ -22,6 +22,8 @@ pub enum Rule {
     FinishUnderNewOrder,
     /// A change is ordered by the lease that decided it (way 15).
     OneLease,
+    /// A history is shown only if R drives that vote have each of its rows (way 17).
+    NoGapInHistory,
     /// A drive that failed does not count.
     CountWhoSucceeded,
     /// Who does not answer has not said "absent".

@@ -79,7 +79,7 @@ pub fn read_versions(ballot: &Ballot) -> VersionsDecision {
         let Some(row) = survey.rows.get(candidate.newest) else {
             continue;
         };
-        if !survey.shown(candidate, row) {
+        if !(survey.shown(candidate, row) && survey.vouches_for_older(row)) {
             return match survey.doubt(candidate, row, false) {
                 ReadDecision::Wait => VersionsDecision::Wait,
                 _ => VersionsDecision::AskHolder,
@@ -158,6 +158,13 @@ impl<'a> Survey<'a> {
             .covering(self.want, row.head.born)
             .without(self.newest_on(&row.head))
             .is_empty()
+    }
+
+    /// Whether a read quorum voted after the row was ordered, so that the ballot has all that was committed
+    /// before it. Copies on drives that join make W without that (way 17).
+    fn vouches_for_older(&self, row: &Seen) -> bool {
+        row.on.and(self.ballot.voters()).len() >= self.ballot.read_quorum()
+            || left_out(Rule::NoGapInHistory)
     }
 
     /// The drives on which the row is the newest of its version.
@@ -419,6 +426,21 @@ mod tests {
         let other = Head { size: 2, ..one };
         let decision = look(&[Some(&[settled(one)]), Some(&[settled(other)]), None]);
         assert_eq!(decision, ReadDecision::AskHolder);
+    }
+
+    #[test]
+    fn way_17_a_drive_that_joins_does_not_vouch_for_the_versions_before() {
+        // Drive 2 answered before both were written, and drive 0 has missed the first.
+        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(2, 1));
+        for joining in [vec![fresh(last), fresh(first)], vec![fresh(last)]] {
+            let mut ballot = votes(&[Some(&[fresh(last)]), None, Some(&[])]);
+            ballot.joining(1, joining);
+            assert_eq!(read_versions(&ballot), VersionsDecision::AskHolder);
+            assert_eq!(shows(read(&ballot, Want::Current)), Some(last));
+            ballot.voted(2, vec![fresh(last), fresh(first)]);
+            let whole = read_versions(&ballot);
+            assert!(!matches!(&whole, VersionsDecision::Return(all) if all.len() < 2));
+        }
     }
 
     #[test]

@@ -190,14 +190,34 @@ fn way_16_a_drive_that_was_restored_from_a_copy() {
     caught(Mutant::VoteWithLeftovers, RESTORED);
 }
 
+/// Finds what is lost if the room itself leaves out a rule.
+#[cfg(feature = "mutants")]
+fn caught_without(rule: quorum::Rule, config: Config) {
+    quorum::leave_out(rule);
+    let (start, how) = (Instant::now(), format!("searched without {rule:?}"));
+    let found = explore(&Model::new(config), crate::STATES_MAX);
+    report(&config, &how, &found, start);
+    assert!(matches!(found.outcome, Outcome::Wrong(..)));
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn way_16_what_such_a_drive_has_left_counts_while_it_joins() {
-    quorum::leave_out(quorum::Rule::LeftoversAreVoid);
-    let start = Instant::now();
-    let found = explore(&Model::new(RESTORED), crate::STATES_MAX);
-    report(&RESTORED, "searched, leftovers count,", &found, start);
-    assert!(matches!(found.outcome, Outcome::Wrong(..)));
+    caught_without(quorum::Rule::LeftoversAreVoid, RESTORED);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn way_17_a_history_that_a_joining_drive_vouches_for() {
+    let config = Config {
+        versioned: true,
+        epochs: 1,
+        wipes: 1,
+        programs: &[&[Put, Put], &[Versions]],
+        ..THREE
+    };
+    crate::exhausted(config);
+    caught_without(quorum::Rule::NoGapInHistory, config);
 }
 
 /// More than way 13 takes.

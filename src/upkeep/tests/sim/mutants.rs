@@ -57,6 +57,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::LeftOut(Rule::CollectLater), 2329),
     (Mutant::LeftOut(Rule::LeftoversAreVoid), 1203),
     (Mutant::LeftOut(Rule::OneLease), 1401),
+    (Mutant::LeftOut(Rule::NoGapInHistory), 960_000_015_186),
     (Mutant::ReadUnraised, 688),
     (Mutant::EmptyVotes, 215),
     (Mutant::TakeAnyFence, 173),
@@ -97,7 +98,10 @@ impl Mutant {
 
     /// Whether it is looked for in duels: it takes several leases of one key within one request.
     pub(crate) fn takes_a_duel(self) -> bool {
-        matches!(self, Self::ReadUnraised | Self::LeftOut(Rule::OneLease))
+        matches!(
+            self,
+            Self::ReadUnraised | Self::LeftOut(Rule::OneLease | Rule::NoGapInHistory)
+        )
     }
 }
 
