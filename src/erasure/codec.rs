@@ -49,7 +49,7 @@ impl Codec {
         expect_equal(lens.chain(parity.iter().map(|shard| shard.len())))?;
         let (_, rows) = self.encoding.split_at(self.geometry.data());
         let (rows, _) = rows.split_at(self.geometry.parity());
-        self.kernel.combine(rows, data, parity);
+        self.kernel.encode(rows, data, parity);
         Ok(())
     }
 
@@ -217,7 +217,7 @@ mod tests {
             for geometry in geometries().filter(|g| g.parity() > 0) {
                 let codec = Codec::with_kernel(geometry, kernel);
                 let oracle = ReedSolomon::new(geometry.data(), geometry.parity()).unwrap();
-                for len in [1, 171, 2048] {
+                for len in [1, 63, 64, 65, 171, 2048] {
                     let ours = stripe(&codec, len);
                     let mut theirs = ours.clone();
                     theirs[geometry.data()..]

@@ -1,6 +1,8 @@
 //! The inner loop: sums of products of whole shards, on the best instructions of this CPU.
 
 #[cfg(target_arch = "x86_64")]
+mod fourier;
+#[cfg(target_arch = "x86_64")]
 mod x86;
 
 use crate::galois::double;
@@ -48,20 +50,37 @@ impl Kernel {
     /// `outputs[r] = Σ rows[r][c] · inputs[c]`, over all bytes. What the outputs held is lost.
     ///
     /// There is a row for every output, at most 16 inputs, and all slices have one length: the
-    /// codec has checked that, and it is asserted here because the loops below rely on it.
+    /// codec has checked that, and it is asserted because the loops rely on it.
     pub(crate) fn combine(self, rows: &[Row], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
-        let Some(len) = outputs.first().map(|first| first.len()) else {
-            return;
-        };
-        assert!(rows.len() == outputs.len() && inputs.len() <= Row::default().len());
-        assert!(inputs.iter().all(|input| input.len() == len));
-        assert!(outputs.iter().all(|output| output.len() == len));
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            Way::X86(level) => level.combine(rows, inputs, outputs, len),
+            Way::X86(level) => level.combine(rows, inputs, outputs, 0),
             Way::Portable => portable(rows, inputs, outputs),
         }
     }
+
+    /// The same for the rows that make a stripe's parity of its data, which some kernels know a shorter way for.
+    pub(crate) fn encode(self, rows: &[Row], data: &[&[u8]], parity: &mut [&mut [u8]]) {
+        match self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Way::X86(level) => {
+                let done = level.transform(data, parity);
+                level.combine(rows, data, parity, done);
+            }
+            Way::Portable => portable(rows, data, parity),
+        }
+    }
+}
+
+/// The length that all slices have.
+fn checked_len(rows: &[Row], inputs: &[&[u8]], outputs: &[&mut [u8]]) -> usize {
+    let Some(len) = outputs.first().map(|first| first.len()) else {
+        return 0;
+    };
+    assert!(rows.len() == outputs.len() && inputs.len() <= Row::default().len());
+    assert!(inputs.iter().all(|input| input.len() == len));
+    assert!(outputs.iter().all(|output| output.len() == len));
+    len
 }
 
 /// Bytes of each input that the portable loop takes at a time: 16 inputs fit a small L1 cache.
@@ -71,6 +90,7 @@ const PORTABLE_STRIDE: usize = 512;
 /// coefficient has the bit. Both are loops over bytes that compilers turn into the vectors of any
 /// CPU, which makes this three times as fast as looking products up byte by byte.
 fn portable(rows: &[Row], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
+    checked_len(rows, inputs, outputs);
     for (row, output) in rows.iter().zip(outputs) {
         for (stride, sum) in output.chunks_mut(PORTABLE_STRIDE).enumerate() {
             sum.fill(0);

@@ -3,8 +3,8 @@
 //! The only file of this room that holds `unsafe` for shards. Two things need it: calling a
 //! function that is compiled for instructions which the CPU might lack, and loads and stores
 //! through pointers, because bounds checks in the inner loop cost more than its arithmetic.
-//! A [`Level`] exists only if its instructions were detected. Lengths are asserted by the one
-//! caller of [`Level::combine`]. Tests compare every level with the definition at odd lengths and
+//! A [`Level`] exists only if its instructions were detected. Lengths are asserted by
+//! [`Level::combine`]. Tests compare every level with the definition at odd lengths and
 //! alignments, with margins that show a store outside a slice.
 //!
 //! Stores go through the caches. Stores past them gave 1.4 times the speed on cold 2+2 stripes,
@@ -74,20 +74,29 @@ impl Level {
         }
     }
 
-    /// As [`super::Kernel::combine`], whose assertions hold; `len` is the length of every slice.
+    /// Computes the beginning of a stripe's parity, if there is a faster way than the matrix, and says how many bytes.
+    pub(super) fn transform(self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
+        match self.0 {
+            // SAFETY: this level was detected, so the CPU has AVX2.
+            Isa::Avx2 => unsafe { super::fourier::encode(data, parity) },
+            Isa::Gfni512 | Isa::Gfni256 => 0,
+        }
+    }
+
+    /// As [`super::Kernel::combine`], from byte `start` on.
     pub(super) fn combine(
         self,
         rows: &[Row],
         inputs: &[&[u8]],
         outputs: &mut [&mut [u8]],
-        len: usize,
+        mut start: usize,
     ) {
+        let len = super::checked_len(rows, inputs, outputs);
         let window = if rows.len() > OUTPUTS_PER_PASS {
             WINDOW
         } else {
             len.max(1)
         };
-        let mut start = 0;
         while start < len {
             let end = len.min(start + window);
             for (rows, outputs) in rows
@@ -376,7 +385,7 @@ unsafe fn step_shuffle<const R: usize, const U: usize>(
 
 #[inline]
 #[target_feature(enable = "avx2")]
-fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
+pub(super) fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
     let [low, high] = shuffles;
     // SAFETY: both arrays have the 16 bytes that are loaded.
     let (low, high) = unsafe {
@@ -389,6 +398,20 @@ fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
         _mm256_broadcastsi128_si256(low),
         _mm256_broadcastsi128_si256(high),
     ]
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+pub(super) fn load(bytes: &[u8; 32]) -> __m256i {
+    // SAFETY: the array has the 32 bytes that are loaded.
+    unsafe { _mm256_loadu_si256(bytes.as_ptr().cast()) }
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+pub(super) fn store(bytes: &mut [u8; 32], vector: __m256i) {
+    // SAFETY: the array has the 32 bytes that are stored.
+    unsafe { _mm256_storeu_si256(bytes.as_mut_ptr().cast(), vector) }
 }
 
 /// # Safety

@@ -1,0 +1,143 @@
+//! Parity of 2, 4 or 8 data shards by the additive Fourier transform, with AVX2: Lin, Chung and Han, "Novel
+//! Polynomial Basis and Its Application to Reed-Solomon Erasure Codes", FOCS 2014.
+//!
+//! Data shards are the values of a polynomial at 0..k, and parity shards those at k and on. If k is a power of
+//! two, 0..k is a subspace of the field and k..2k a coset of it, so the inverse transform over the one and the
+//! transform over the other give the bytes of the matrix: for 8+4 by 13 products instead of 32. That pays where a
+//! product takes two shuffles, and not with GFNI.
+
+use std::arch::x86_64::{
+    __m256i, _MM_HINT_T0, _mm_prefetch, _mm256_and_si256, _mm256_set1_epi8, _mm256_setzero_si256,
+    _mm256_shuffle_epi8, _mm256_srli_epi64, _mm256_xor_si256,
+};
+
+use super::x86::{broadcast, load, store};
+use crate::galois::{MUL, NIBBLES};
+
+/// Vectors of each shard in one step: a line of the cache. Those of all shards of a stripe fall into one set of it.
+const VECTORS: usize = 2;
+type Line = [[u8; 32]; VECTORS];
+/// Twelve shards are more than such a set holds: asking so far ahead makes 8+4 a seventh faster.
+const LINES_AHEAD: usize = 8;
+
+/// `FACTORS[j][x]` is `W(x) / W(2^j)`, where `W` is the polynomial whose roots are 0..2^j: the factor of the
+/// butterflies that span `2^j`, in the block that begins at point `x`.
+const FACTORS: [[u8; 16]; 3] = [factors(1), factors(2), factors(4)];
+
+const fn factors(span: usize) -> [u8; 16] {
+    let mut values = [1u8; 16];
+    let mut at = 0;
+    while at < 16 * span {
+        let (point, root) = (at / span, at % span);
+        values[point] = MUL[values[point] as usize][point ^ root];
+        at += 1;
+    }
+    let mut inverse = 1;
+    while MUL[values[span] as usize][inverse] != 1 {
+        inverse += 1;
+    }
+    let mut point = 0;
+    while point < 16 {
+        values[point] = MUL[values[point] as usize][inverse];
+        point += 1;
+    }
+    values
+}
+
+/// Computes the beginning of all parity shards, and says how many bytes that is: all but less than 64, or none
+/// for a geometry in which the matrix is as fast. All shards have one length.
+#[target_feature(enable = "avx2")]
+pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
+    match (data.len(), parity.len()) {
+        (2, 2) => stripe::<2, 2>(data, parity),
+        (4, 2) => stripe::<4, 2>(data, parity),
+        (4, 4) => stripe::<4, 4>(data, parity),
+        (8, 4) => stripe::<8, 4>(data, parity),
+        (8, 8) => stripe::<8, 8>(data, parity),
+        _ => 0,
+    }
+}
+
+#[target_feature(enable = "avx2")]
+fn stripe<const K: usize, const M: usize>(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
+    let count = data[0].len() / size_of::<Line>();
+    let mut inputs: [&[Line]; K] = [&[]; K];
+    for (lines, shard) in inputs.iter_mut().zip(&data[..K]) {
+        *lines = &shard.as_chunks().0.as_chunks().0[..count];
+    }
+    let mut outputs: [&mut [Line]; M] = std::array::from_fn(|_| Default::default());
+    for (lines, shard) in outputs.iter_mut().zip(&mut parity[..M]) {
+        *lines = &mut shard.as_chunks_mut().0.as_chunks_mut().0[..count];
+    }
+    for line in 0..count {
+        let mut values = [[_mm256_setzero_si256(); K]; VECTORS];
+        for (shard, input) in inputs.iter().enumerate() {
+            _mm_prefetch::<_MM_HINT_T0>(input.as_ptr().wrapping_add(line + LINES_AHEAD).cast());
+            for (values, bytes) in values.iter_mut().zip(&input[line]) {
+                values[shard] = load(bytes);
+            }
+        }
+        for values in &mut values {
+            extend::<K, M>(values);
+        }
+        for (shard, output) in outputs.iter_mut().enumerate() {
+            for (values, bytes) in values.iter().zip(&mut output[line]) {
+                store(bytes, values[shard]);
+            }
+        }
+    }
+    count * size_of::<Line>()
+}
+
+/// From the values at `0..K` to those at `K..K + M`, which come first then.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn extend<const K: usize, const M: usize>(values: &mut [__m256i; K]) {
+    interpolate::<K, 0>(values);
+    interpolate::<K, 1>(values);
+    interpolate::<K, 2>(values);
+    evaluate::<K, M, 2>(values);
+    evaluate::<K, M, 1>(values);
+    evaluate::<K, M, 0>(values);
+}
+
+/// The butterflies of the inverse transform that span `2^J`, if there are any among `K`.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn interpolate<const K: usize, const J: usize>(values: &mut [__m256i; K]) {
+    for low in 0..K {
+        let (high, block) = (low | 1 << J, low >> J << J);
+        if low < high && high < K {
+            values[high] = _mm256_xor_si256(values[high], values[low]);
+            values[low] = add_product(values[low], FACTORS[J][block], values[high]);
+        }
+    }
+}
+
+/// Those of the transform, in the blocks that lead to the first `M` points.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn evaluate<const K: usize, const M: usize, const J: usize>(values: &mut [__m256i; K]) {
+    for low in 0..K {
+        let (high, block) = (low | 1 << J, low >> J << J);
+        if low < high && high < K && block < M {
+            values[low] = add_product(values[low], FACTORS[J][K + block], values[high]);
+            values[high] = _mm256_xor_si256(values[high], values[low]);
+        }
+    }
+}
+
+/// `sum + factor · bytes`. The factor is known when this is compiled.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn add_product(sum: __m256i, factor: u8, bytes: __m256i) -> __m256i {
+    if factor == 0 {
+        return sum;
+    }
+    let nibble = _mm256_set1_epi8(0x0f);
+    let [of_low, of_high] = broadcast(&NIBBLES[usize::from(factor)]);
+    let low = _mm256_shuffle_epi8(of_low, _mm256_and_si256(bytes, nibble));
+    let high = _mm256_and_si256(_mm256_srli_epi64::<4>(bytes), nibble);
+    let high = _mm256_shuffle_epi8(of_high, high);
+    _mm256_xor_si256(_mm256_xor_si256(sum, low), high)
+}
