@@ -511,7 +511,7 @@ fn access_of(certificates: Option<&Certificates>) -> Access {
     }
 }
 
-/// Prints the banner, and warns of plain HTTP.
+/// Prints the banner, warns of plain HTTP, and tells a service manager that waits for it that the start is done.
 fn announce(
     config: &Config,
     access: Access,
@@ -521,6 +521,9 @@ fn announce(
 ) -> io::Result<()> {
     if let Some(warning) = access_warning(&access) {
         tracing::warn!("{warning}");
+    }
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "the service manager was not told that this node is ready");
     }
     let sets = &node.formed.sets;
     let parity = sets.iter().map(|set| set.classes.standard.parity());
