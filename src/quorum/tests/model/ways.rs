@@ -216,7 +216,7 @@ fn way_17_a_history_that_a_joining_drive_vouches_for() {
         programs: &[&[Put, Put], &[Versions]],
         ..THREE
     };
-    crate::exhausted(config);
+    crate::bounded(config);
     caught_without(quorum::Rule::NoGapInHistory, config);
 }
 
