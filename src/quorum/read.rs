@@ -437,9 +437,11 @@ mod tests {
             ballot.joining(1, joining);
             assert_eq!(read_versions(&ballot), VersionsDecision::AskHolder);
             assert_eq!(shows(read(&ballot, Want::Current)), Some(last));
-            ballot.voted(2, vec![fresh(last), fresh(first)]);
+            for place in [0, 2] {
+                ballot.voted(place, vec![fresh(last), fresh(first)]);
+            }
             let whole = read_versions(&ballot);
-            assert!(!matches!(&whole, VersionsDecision::Return(all) if all.len() < 2));
+            assert!(matches!(whole, VersionsDecision::Return(all) if all.len() == 2));
         }
     }
 
