@@ -35,6 +35,8 @@ pub(crate) struct Bay {
     twin: Mutex<Twin>,
     /// A drive that is to take the place: an empty one, or the same one with less on it.
     guest: Mutex<Option<Twin>>,
+    /// The drive that has made room for it.
+    vacated: Mutex<Option<DriveId>>,
 }
 
 impl Bay {
@@ -45,6 +47,7 @@ impl Bay {
             place,
             twin: Mutex::new(twin),
             guest: Mutex::default(),
+            vacated: Mutex::default(),
         })
     }
 
@@ -68,13 +71,23 @@ impl Bay {
         }
     }
 
-    /// Ends a fault of a drive that sat here. One that was replaced may come to life again somewhere, one that was exposed
-    /// cannot: what it lost with its power is nowhere any more.
+    /// Ends a fault of a drive that sat here. One that was replaced may come to life again until its seat is vacated, one that was
+    /// exposed cannot: what it lost with its power is nowhere any more.
     pub(crate) fn mend(&self, twin: &Twin, fault: Fault) {
         let is_exposed = |guest: Twin| guest.identity() == twin.identity();
-        if fault != Fault::Offline || !self.guest().is_some_and(is_exposed) {
+        let has_left =
+            *self.vacated.lock() == Some(twin.identity().drive) && self.guest().is_some();
+        if fault != Fault::Offline || !(has_left || self.guest().is_some_and(is_exposed)) {
             twin.mend(fault);
         }
+    }
+
+    /// The guest is about to be admitted. A server does that for an empty seat alone, and would have the old drive
+    /// admitted anew before it answered there again.
+    pub(crate) fn vacate(&self) {
+        let twin = self.twin();
+        twin.fail(Fault::Offline);
+        *self.vacated.lock() = Some(twin.identity().drive);
     }
 
     pub(crate) fn guest(&self) -> Option<Twin> {

@@ -266,6 +266,7 @@ impl Rooms {
     /// Has the ledger admit a drive, which then refuses all that is older, and takes its seat.
     async fn welcome(&self, world: &World, bay: &Bay, guest: &Twin) -> Option<()> {
         let seat = seat_of(guest);
+        bay.vacate();
         self.ledger.propose(Command::Admit { seat }).await.ok()?;
         self.store.catch_up().await;
         if world.plan.mutant == Some(Mutant::FencesFromPeers) {
