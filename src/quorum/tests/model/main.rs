@@ -116,12 +116,18 @@ pub(crate) fn caught(mutant: Mutant, config: Config) {
         mutant: Some(mutant),
         ..config
     };
+    goes_wrong(config, "searched");
+}
+
+/// A search must find a way to lose; `how` is for its report.
+pub(crate) fn goes_wrong(config: Config, how: &str) {
     let start = Instant::now();
     let found = explore(&Model::new(config), STATES_MAX);
-    report(&config, "searched", &found, start);
+    report(&config, how, &found, start);
     assert!(
         matches!(found.outcome, Outcome::Wrong(..)),
-        "{mutant:?} was not caught"
+        "{:?} was not caught, {how}",
+        config.mutant
     );
 }
 

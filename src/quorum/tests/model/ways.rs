@@ -194,10 +194,7 @@ fn way_16_a_drive_that_was_restored_from_a_copy() {
 #[cfg(feature = "mutants")]
 fn caught_without(rule: quorum::Rule, config: Config) {
     quorum::leave_out(rule);
-    let (start, how) = (Instant::now(), format!("searched without {rule:?}"));
-    let found = explore(&Model::new(config), crate::STATES_MAX);
-    report(&config, &how, &found, start);
-    assert!(matches!(found.outcome, Outcome::Wrong(..)));
+    crate::goes_wrong(config, &format!("searched without {rule:?}"));
 }
 
 #[cfg(feature = "mutants")]
