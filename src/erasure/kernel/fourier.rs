@@ -45,7 +45,7 @@ const fn factors(span: usize) -> [u8; 16] {
 }
 
 /// Computes the beginning of all parity shards, and says how many bytes that is: all but less than 64, or none
-/// for a geometry in which the matrix is as fast. All shards have one length.
+/// for a geometry that is left to the matrix. All shards have one length.
 #[target_feature(enable = "avx2")]
 pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
     match (data.len(), parity.len()) {
