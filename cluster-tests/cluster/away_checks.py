@@ -12,6 +12,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from any_node_checks import names
 from damage_checks import fill, verify
+from fault_checks import logged, run
 from harness import MIB, body, check, equal, refused, sign, soon
 from lab import Lab, Node
 from load import IMPATIENT
@@ -206,6 +207,43 @@ def a_node_with_one_drive_of_two_serves_and_takes_a_new_one():
         stored.append(fill(lame, 10))
         other.start()
         whole_without(lab, lame, stored, "with a new drive")
+
+
+@check
+@needs(4)
+def a_replaced_drive_that_is_put_back_brings_nothing_back():
+    """A node that runs leaves it alone. A start goes on without it if it is read-only, and else has it rebuilt."""
+    with Lab(4, 3) as lab:
+        lab.start()
+        node = lab.nodes[0]
+        drive, old = node.drives[0], node.home / "old"
+        bucket, want = fill(node, 10)
+        lab.healed()
+        drive.rename(old)
+        drive.mkdir()
+        soon("the new drive votes", lambda: logged(node, "rebuilt: the drive votes"), 60)
+        gone = list(want)[::2]
+        delete_all(node, bucket, gone)
+        want |= dict.fromkeys(gone)
+        lab.healed()
+        drive.rename(node.home / "new")
+        old.rename(drive)
+        soon("it is refused", lambda: logged(node, "is here instead of"), 60)
+        verify(node, bucket, want, "with the old drive in its place")
+        node.kill()
+        run(f"mount --bind -o ro {drive} {drive}")
+        try:
+            node.start()
+            verify(node, bucket, want, "with the old drive read-only")
+        finally:
+            node.kill()
+            run(f"umount -l {drive}")
+        node.start()
+        verify(node, bucket, want, "after a start with the old drive")
+        soon("it is rebuilt", lambda: node.log.read_text().count("rebuilt: the drive votes") == 2, 60)
+        lab.healed()
+        whole_without(lab, lab.nodes[1], [(bucket, want)], "with the old drive rebuilt")
+        counted(lab)
 
 
 @check

@@ -105,7 +105,6 @@ pub(crate) fn blame(formed: &Formed, error: ledger::Error) -> IntentError {
 
 /// Forms the deployment, or admits the drives that must be rebuilt.
 pub(crate) async fn seat_drives(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError> {
-    claim_seats(ledger, formed).await?;
     let state = ledger.view();
     if state.deployment.is_empty() {
         let drives = formed.local();
@@ -130,11 +129,7 @@ pub(crate) async fn seat_drives(ledger: &Ledger, formed: &Formed) -> Result<(), 
     if !added.is_empty() {
         grow(ledger, formed, &added).await?;
     }
-    // One that joins once more may have lost fences that it stored: its set's members are
-    // counted from a new entry on.
-    for drive in joining(formed) {
-        admit(ledger, seat_of(&drive.identity())).await?;
-    }
+    admit(ledger, formed).await?;
     Ok(())
 }
 
@@ -210,7 +205,7 @@ async fn grow(ledger: &Ledger, formed: &Formed, added: &BTreeSet<u16>) -> Result
 
 /// Has drives that vote take their seats again where the ledger does not know whose those are: it was restored from
 /// a backup.
-pub(crate) async fn claim_seats(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError> {
+async fn claim_seats(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError> {
     for drive in formed.local() {
         let (seat, view) = (seat_of(&drive.identity()), ledger.view());
         let kept = view.seats.get(&(seat.pool, seat.set, seat.place));
@@ -222,15 +217,41 @@ pub(crate) async fn claim_seats(ledger: &Ledger, formed: &Formed) -> Result<(), 
     Ok(())
 }
 
-/// Gives a drive its seat, without a vote yet.
-pub(crate) async fn admit(ledger: &Ledger, seat: DriveSeat) -> Result<(), IntentError> {
-    tracing::warn!(
-        drive = seat.drive,
-        place = seat.place,
-        "a drive takes a seat: it is rebuilt before it votes"
-    );
-    ledger.propose(Command::Admit { seat }).await?;
-    Ok(())
+/// Sees to it that the drives of this node vote by right: those that do not are admitted, and rebuilt before they
+/// vote. Says on which seats. Those of a pool that has not begun wait for that.
+///
+/// One that joins once more may have lost fences that it stored: its set's members are counted from a new entry on.
+pub(crate) async fn admit(ledger: &Ledger, formed: &Formed) -> Result<Vec<Arc<Seat>>, IntentError> {
+    claim_seats(ledger, formed).await?;
+    let mut admitted = Vec::new();
+    for own in formed.own() {
+        let Some(drive) = own.local() else { continue };
+        let (seat, view) = (seat_of(&drive.identity()), ledger.view());
+        if votes_by_right(&view, &drive) || !view.has_pool(seat.pool) {
+            continue;
+        }
+        if let Err(error) = drive.set_standing(Standing::Joining).await {
+            drop(drive);
+            own.refuse(&error.to_string());
+            continue;
+        }
+        tracing::warn!(
+            drive = seat.drive,
+            place = seat.place,
+            "a drive takes a seat: it is rebuilt before it votes"
+        );
+        ledger.propose(Command::Admit { seat }).await?;
+        admitted.push(Arc::clone(own));
+    }
+    Ok(admitted)
+}
+
+/// Whether a drive says that it votes, and the ledger says so of this very drive.
+pub(crate) fn votes_by_right(state: &State, drive: &LocalDrive) -> bool {
+    let seat = seat_of(&drive.identity());
+    let kept = state.seats.get(&(seat.pool, seat.set, seat.place));
+    drive.standing() == Standing::Voting
+        && kept.is_some_and(|kept| kept.votes && kept.drive == seat.drive)
 }
 
 /// The drives that do not vote yet.

@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use types::DriveId;
 
 use crate::form::{EMPTY, Formed, MOUNT_MISSING, Terms, open_one, random};
-use crate::intent::seat_of;
+use crate::intent::{seat_of, votes_by_right};
 use crate::rebuild::tell_store;
 use crate::seat::{NOBODY, Seat, identity_at};
 use crate::terrain::unfit;
@@ -420,10 +420,7 @@ impl Usher {
         let failed = |error: drive::Error| error.to_string();
         let identity = drive.identity();
         let seat = seat_of(&identity);
-        let view = self.ledger.view();
-        let kept = view.seats.get(&(seat.pool, seat.set, seat.place));
-        let votes = drive.standing() == Standing::Voting
-            && kept.is_some_and(|kept| kept.votes && kept.drive == seat.drive);
+        let votes = votes_by_right(&self.ledger.view(), drive);
         if drive.status() == Status::ReadOnly {
             return votes.then_some(()).ok_or_else(|| READ_ONLY.to_owned());
         }

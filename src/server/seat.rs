@@ -163,6 +163,14 @@ impl Seat {
             Sitting::Elsewhere(_) | Sitting::Nobody(_) => None,
         }
     }
+
+    /// Has a start go on without the drive of this seat, and says why.
+    pub(crate) fn refuse(&self, error: &str) {
+        tracing::error!(path = %self.path().display(), error, "a drive is offline");
+        if let Some(drive) = self.leave(error) {
+            std::thread::spawn(move || drop(drive));
+        }
+    }
 }
 
 impl Drive for Seat {

@@ -112,13 +112,13 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     let voice = Voice::new(&place, &formed, &ledger, &members);
     seating::form(&ledger, &members, &formed, &place.nodes, || voice.say()).await?;
     growth::make_ready(&ledger, &formed).await?;
-    let admitted = seating::admit(&ledger, &formed).await?;
+    let admitted = intent::admit(&ledger, &formed).await?;
     share_out(&formed, &ledger).await;
     let made = intent::root(config, &ledger).await?;
 
     let mut tasks = JoinSet::new();
     let store = serve((gate, &host), &voice, Arc::clone(&peers), &mut tasks);
-    seating::shut_out_older(&store, &ledger, &admitted).await?;
+    seating::shut_out_older(&store, &ledger, &admitted).await;
     for seat in formed.own() {
         let at = seat.identity();
         let drive: Arc<dyn Drive> = Arc::clone(seat) as _;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, LocalDrive, Standing};
-use ledger::{Command, DriveSeat, Ledger, ProposeError, Refusal, State};
+use drive::{Drive, Standing};
+use ledger::{Command, DriveSeat, Ledger, ProposeError, Refusal};
 use members::{DriveFact, Members};
 use store::Store;
 use tokio::time::{Instant, sleep};
@@ -15,7 +15,8 @@ use crate::cluster::facts::votes;
 use crate::cluster::{Patience, addresses};
 use crate::form::Formed;
 use crate::homes::first_homes;
-use crate::intent::{self, IntentError, joining, seat_of};
+use crate::intent::{IntentError, joining};
+use crate::seat::Seat;
 
 /// How long a new deployment waits for the last of its drives. They take their seats later, then.
 const LATE_WAIT: Duration = Duration::from_secs(8);
@@ -99,43 +100,14 @@ fn is_enough(formed: &Formed, drives: &[DriveSeat]) -> bool {
     })
 }
 
-/// Sees to it that the drives of this node vote by right: those that do not are admitted, and rebuilt
-/// before they vote. Says which. Those of a pool that has not begun wait for that.
-pub(crate) async fn admit(
-    ledger: &Ledger,
-    formed: &Formed,
-) -> Result<Vec<Arc<LocalDrive>>, IntentError> {
-    intent::claim_seats(ledger, formed).await?;
-    let mut admitted = Vec::new();
-    for drive in formed.local() {
-        let seat = seat_of(&drive.identity());
-        let view = ledger.view();
-        let by_right = may_vote(&view, &seat) && drive.standing() == Standing::Voting;
-        if by_right || !view.has_pool(seat.pool) {
-            continue;
-        }
-        drive.set_standing(Standing::Joining).await?;
-        intent::admit(ledger, seat).await?;
-        admitted.push(drive);
-    }
-    Ok(admitted)
-}
-
-fn may_vote(state: &State, seat: &DriveSeat) -> bool {
-    let kept = state.seats.get(&(seat.pool, seat.set, seat.place));
-    kept.is_some_and(|kept| kept.votes && kept.drive == seat.drive)
-}
-
-/// Has drives that were admitted refuse what is older: a message from before may still be on its way.
-pub(crate) async fn shut_out_older(
-    store: &Store,
-    ledger: &Ledger,
-    admitted: &[Arc<LocalDrive>],
-) -> Result<(), IntentError> {
-    for drive in admitted {
-        let identity = drive.identity();
+/// Has drives that were admitted refuse what is older: a message from before may still be on its way. One that
+/// cannot leaves its seat.
+pub(crate) async fn shut_out_older(store: &Store, ledger: &Ledger, admitted: &[Arc<Seat>]) {
+    for seat in admitted {
+        let identity = seat.identity();
         let membership = ledger.view().membership(identity.pool, identity.set);
-        store.shut_out_older(&**drive, membership).await?;
+        if let Err(error) = store.shut_out_older(&**seat, membership).await {
+            seat.refuse(&error.to_string());
+        }
     }
-    Ok(())
 }

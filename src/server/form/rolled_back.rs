@@ -24,10 +24,7 @@ pub(crate) fn reopen_rolled_back(formed: &Formed) {
         };
         match open_one(seat.path(), &identity, &options) {
             Ok(drive) => seat.take(drive),
-            Err(error) => {
-                tracing::error!(path = %seat.path().display(), error, "a drive is offline");
-                seat.leave(&error);
-            }
+            Err(error) => seat.refuse(&error),
         }
     }
 }

@@ -321,6 +321,29 @@ fn a_drive_that_the_ledger_does_not_have_vote_is_rebuilt() {
     });
 }
 
+/// Fails if a start asks no more of a drive than its log position: the peers know of nothing that its successor wrote.
+#[test]
+fn a_drive_that_was_replaced_is_rebuilt_if_a_start_finds_it_again() {
+    block_on(async {
+        let scene = Scene::filled().await;
+        let first = seat_of(&scene.seat(1).identity());
+        let seat = ledger::DriveSeat {
+            drive: DriveId::from_bytes([7; 16]).to_string(),
+            ..first.clone()
+        };
+        for command in [
+            Command::Admit { seat: seat.clone() },
+            Command::Activate { seat },
+        ] {
+            scene.node.ledger.propose(command).await.unwrap();
+        }
+        let scene = Scene::at(scene.stop().await).await;
+        assert_eq!(scene.status(1), Status::Joining);
+        assert_eq!(scene.ledger_seat(1).drive, first.drive);
+        scene.node.make_whole("its successor is gone").await;
+    });
+}
+
 /// Fails if a seat takes a drive that is not its own, or writes to it.
 #[test]
 fn another_drive_in_its_place_is_left_alone() {

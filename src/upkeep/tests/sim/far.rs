@@ -82,8 +82,8 @@ impl Bay {
         }
     }
 
-    /// The guest is about to be admitted. A server does that for an empty seat alone, and would have the old drive
-    /// admitted anew before it answered there again.
+    /// The guest is about to be admitted. A server does that for an empty seat alone. From then on it leaves the old
+    /// drive alone, and a start would have that admitted anew.
     pub(crate) fn vacate(&self) {
         let twin = self.twin();
         twin.fail(Fault::Offline);
