@@ -14,6 +14,9 @@ use types::NodeId;
 
 use crate::config::{Config, NodeAddress, Pool};
 
+/// How a note begins. Its check follows, and then the other members of the text.
+const NOTE_HEAD: &str = "{\"check\":\"";
+
 /// The numbers that were given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layout {
@@ -64,8 +67,7 @@ impl Layout {
             .flat_map(|pool| pool.sets.iter().flatten());
         let own = drives.filter(|drive| drive.node == me);
         let notes = own.filter_map(|drive| Note::Layout.read(&drive.path).ok()?);
-        let read = notes.filter_map(|note| serde_json::from_slice(&note).ok());
-        let read: Vec<Self> = read.collect();
+        let read: Vec<Self> = notes.filter_map(|note| from_note(&note)).collect();
         let alike = |layout: &Self| {
             let same = |other: &&Self| other.deployment == layout.deployment;
             read.iter().filter(same).count()
@@ -233,6 +235,25 @@ pub(crate) fn short(hasher: Sha256) -> String {
     })
 }
 
+/// The text of a layout as a drive keeps it: with one more member, by which damage shows.
+pub(crate) fn to_note(text: &str) -> Vec<u8> {
+    let members = text.strip_prefix('{').unwrap_or(text);
+    let check = short(Sha256::new_with_prefix(members));
+    format!("{NOTE_HEAD}{check}\",{members}").into_bytes()
+}
+
+/// What a note says, unless it is damaged. Older ones have no check.
+fn from_note(note: &[u8]) -> Option<Layout> {
+    let note = str::from_utf8(note).ok()?;
+    if let Some(checked) = note.strip_prefix(NOTE_HEAD) {
+        let (_, members) = checked.split_once("\",")?;
+        if to_note(members) != note.as_bytes() {
+            return None;
+        }
+    }
+    Layout::parse(note)
+}
+
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;
@@ -312,11 +333,25 @@ mod tests {
                 ..Layout::default()
             };
             let path = home.path().join(format!("{drive}"));
-            Note::Layout.write(&path, note.text().as_bytes()).unwrap();
+            Note::Layout.write(&path, &to_note(&note.text())).unwrap();
         }
         let config = config(&format!("{}/{{1...4}}", home.path().display()));
         let noted = Layout::noted(&config, NodeId::new(1));
         assert_eq!((noted.deployment.as_str(), noted.changes), ("own", 2));
+    }
+
+    #[test]
+    fn a_note_with_a_flipped_bit_says_the_same_or_nothing() {
+        let layout = Layout::default();
+        let layout = layout.with(&layout.number(&config("http://{a...d}/d")), |_| true);
+        let note = to_note(&layout.text());
+        assert_eq!(from_note(&note).as_ref(), Some(&layout));
+        assert_eq!(from_note(layout.text().as_bytes()).as_ref(), Some(&layout));
+        for bit in 0..8 * note.len() {
+            let mut flipped = note.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(from_note(&flipped).is_none_or(|read| read == layout));
+        }
     }
 
     #[test]

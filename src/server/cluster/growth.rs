@@ -23,7 +23,7 @@ use crate::cluster::seating::voting;
 use crate::cluster::ties::Voice;
 use crate::form::{Formed, remember_pools};
 use crate::intent::{IntentError, check_pools, joining};
-use crate::layout::{Layout, short};
+use crate::layout::{Layout, short, to_note};
 use crate::seat::Seat;
 use crate::this_node::online;
 
@@ -151,7 +151,7 @@ fn note(formed: &Formed, layout: &str) {
 
 /// The same for one directory. Blocks.
 pub(crate) fn note_at(path: &Path, layout: &str) {
-    if let Err(error) = Note::Layout.write(path, layout.as_bytes()) {
+    if let Err(error) = Note::Layout.write(path, &to_note(layout)) {
         tracing::warn!(path = %path.display(), %error, "the numbers of nodes are not noted");
     }
 }
