@@ -28,6 +28,15 @@ def mount(drive, image=None, options="loop"):
 
 
 @contextlib.contextmanager
+def read_only(directory):
+    run(f"mount --bind -o ro {directory} {directory}")
+    try:
+        yield
+    finally:
+        run(f"umount -l {directory}")
+
+
+@contextlib.contextmanager
 def disks(mounted, size="320M", make="mkfs.xfs -qf"):
     """A server whose first drives are file systems of their own; it is not started yet."""
     server = Server()
@@ -230,6 +239,19 @@ def a_failed_sync_ends_a_drives_service_until_it_is_opened_anew():
         server.start()
         readable(server.client(), bucket, keys, "the drive is back")
         equal(page[0], 403, "metrics stay closed to strangers")
+
+
+@check
+def an_empty_drive_that_cannot_be_formatted_is_offline():
+    with Server() as server:
+        bucket = server.bucket()
+        keys = store(server.client(), bucket, "before")
+        server.stop()
+        run(f"rm -r {server.drives[0]}/*")
+        with read_only(server.drives[0]):
+            server.start()
+            equal(logged(server, "cannot be formatted: Read-only file system"), True, "it is told")
+            readable(server.client(), bucket, keys, "without it")
 
 
 @check

@@ -12,7 +12,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from any_node_checks import names
 from damage_checks import fill, verify
-from fault_checks import logged, run
+from fault_checks import logged, read_only, run, shut_down
 from harness import MIB, body, check, equal, refused, sign, soon
 from lab import Lab, Node
 from load import IMPATIENT
@@ -231,18 +231,35 @@ def a_replaced_drive_that_is_put_back_brings_nothing_back():
         soon("it is refused", lambda: logged(node, "is here instead of"), 60)
         verify(node, bucket, want, "with the old drive in its place")
         node.kill()
-        run(f"mount --bind -o ro {drive} {drive}")
-        try:
+        with read_only(drive):
             node.start()
             verify(node, bucket, want, "with the old drive read-only")
-        finally:
             node.kill()
-            run(f"umount -l {drive}")
         node.start()
         verify(node, bucket, want, "after a start with the old drive")
         soon("it is rebuilt", lambda: node.log.read_text().count("rebuilt: the drive votes") == 2, 60)
         lab.healed()
         whole_without(lab, lab.nodes[1], [(bucket, want)], "with the old drive rebuilt")
+        counted(lab)
+
+
+@check
+@needs(4)
+def a_replaced_node_starts_without_a_disk_that_is_bad():
+    with Lab(disks=True) as lab:
+        node = lab.start().nodes[1]
+        stored, drive = fill(node, 10), node.drives[0]
+        for spoil, why in [(lambda: run(f"mount -o remount,ro {drive}"), "cannot be formatted"), (lambda: shut_down(drive), "cannot be read")]:
+            lab.healed()
+            node.kill()
+            node.wipe()
+            spoil()
+            node.start()
+            equal(logged(node, why), True, why)
+            verify(node, *stored, f"a disk {why}")
+            node.kill()
+            run(f"umount {drive}; mount -o loop {drive}.img {drive}")
+            node.start()
         counted(lab)
 
 

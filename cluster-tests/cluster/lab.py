@@ -50,7 +50,7 @@ def seeing(own, at):
     """What starts a command that sees its own directory at that path, as on a machine of its own. It lets go of the disks of
     other checks: they would stay mounted for as long as it runs, in whatever state they are."""
     script = """findmnt -rno SOURCE,TARGET | sed -n "s|^/dev/loop[0-9]* \\($0/.*\\)|\\1|p" | xargs -r umount -l
-        mount --bind "$1" "$2" && shift 2 && exec "$@" """
+        mount --rbind "$1" "$2" && shift 2 && exec "$@" """
     return ("unshare", "--mount", "sh", "-c", script, tempfile.gettempdir(), own, at)
 
 

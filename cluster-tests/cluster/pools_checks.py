@@ -7,6 +7,7 @@ import types
 
 from deployment_checks import call
 from effect_checks import empty_a_pool_and_fill_it_again
+from fault_checks import read_only
 from forming_checks import says
 from harness import check, equal, soon
 from lab import Node, loopback, seeing
@@ -176,6 +177,29 @@ def a_rebalance_is_stopped_and_started_through_other_nodes(plan):
         all_say(nodes, "Completed")
         for node in nodes:
             equal(slots(node, 1) > 300, True, fares(node, 1))
+
+
+@check
+@needs(3)
+def a_new_pool_waits_for_a_drive_that_cannot_be_formatted_and_its_node_serves():
+    with Pools(3, (2,), later=1) as pools:
+        (old, *_), (new,) = pools.nodes, pools.later
+        bucket = old.bucket()
+        stored = fill(patient(old), bucket, 10)
+        pools.add([*pools.nodes, new], 3)
+        new.arguments = list(pools.named)
+        with read_only(old.home / "pool1/1"), read_only(new.home / "pool1/1"):
+            pools.restart(pools.nodes)
+            new.spawn()
+            for node in (old, new):
+                says(node, "a drive is offline.*pool1/1.*cannot be formatted")
+            says(old, "pool 1 begins when all its drives on these nodes are there")
+            same(patient(old), bucket, stored, "while the pool waits")
+            new.kill()
+        new.spawn()
+        pools.restart([old])
+        soon("the pool has its part", lambda: "not begun" not in fares(old, 1) and settled(pools.nodes), MOVE_SECONDS)
+        same(patient(new.wait()), bucket, stored, "with the new pool")
 
 
 @check

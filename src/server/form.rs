@@ -218,6 +218,8 @@ pub(crate) struct Looked {
     pub(crate) keeping: Keeping,
     /// The master keys that it was given, unless it is not to serve.
     pub(crate) keys: Option<ObjectKeys>,
+    /// Pools that had not begun when this node last heard: a blank directory there is no lost drive.
+    pub(crate) unbegun: BTreeSet<u16>,
     seats: Vec<NamedSeat>,
     limits: Limits,
 }
@@ -231,7 +233,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
     }
     check_file_systems(&seats, config.dev)?;
     if majority(&seats).is_none() {
-        refuse_unusable(&seats)?;
+        refuse_unusable(&mut seats, config.nodes.len() > 1)?;
     }
     Ok(Looked {
         sets,
@@ -240,6 +242,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         dev: config.dev,
         keeping: Keeping::of(config),
         keys: Some(config.keys.clone()),
+        unbegun: BTreeSet::new(),
         seats,
         limits: Limits::default(),
     })
@@ -263,6 +266,11 @@ impl Looked {
         let drives = drives.filter_map(|seat| Some((&*seat.path, formatted(&seat.found)?)));
         let drives = drives.filter(|(_, drive)| Some(drive.identity.deployment) == ours);
         drives.collect()
+    }
+
+    /// How many directories this node has.
+    pub(crate) fn directories(&self) -> usize {
+        self.seats.len()
     }
 
     /// The directories that are not formatted yet, and may be.
@@ -381,13 +389,14 @@ impl Looked {
     /// Makes the drives of pools that are new to this node.
     fn add(&mut self, formed: &mut Formed, blank: BTreeSet<u16>) -> Result<(), FormError> {
         let known = block_on(kept_pools(formed))?;
-        let (lost, added): (BTreeSet<u16>, _) =
-            blank.into_iter().partition(|pool| known.contains(pool));
+        let is_lost = |pool: &u16| known.contains(pool) && !self.unbegun.contains(pool);
+        let (lost, added): (BTreeSet<u16>, _) = blank.into_iter().partition(is_lost);
         self.put_off(&lost);
         self.check(&lost)?;
         let is_missing =
-            |seat: &&NamedSeat| added.contains(&seat.pool) && matches!(seat.found, Found::Missing);
-        if let Some(seat) = self.seats.iter().find(is_missing) {
+            |seat: &&NamedSeat| !known.contains(&seat.pool) && matches!(seat.found, Found::Missing);
+        let mut new = self.seats.iter().filter(|seat| added.contains(&seat.pool));
+        if let Some(seat) = new.find(is_missing) {
             return Err(FormError::Unusable {
                 path: seat.path.clone(),
                 found: "no such directory: those of a new pool must be there".to_owned(),
@@ -426,7 +435,7 @@ impl Looked {
         let usable = |seat: &&NamedSeat| seat.refused.is_none() && formatted(&seat.found).is_some();
         let most = 2 * seats().filter(usable).count() > seats().count();
         if self.others && most {
-            self.put_off(pools);
+            self.put_off(&(pools - &self.unbegun));
         }
     }
 
@@ -442,7 +451,12 @@ impl Looked {
         blank.for_each(|seat| seat.refuse(EMPTY));
     }
 
+    /// Formats the blank directories of some pools. One that cannot be is a drive offline. But a node that is alone
+    /// needs all of a new pool, and any new node most of its drives: fewer would not give the secret back.
     fn format(&mut self, formed: &Formed, pools: &BTreeSet<u16>) -> Result<(), FormError> {
+        let new = self.blank_pools(pools);
+        let mut usable = self.blanks().len();
+        let all = self.directories();
         let seats = self.seats.iter_mut();
         let seats = seats.filter(|seat| seat.refused.is_none() && pools.contains(&seat.pool));
         for seat in seats {
@@ -455,8 +469,17 @@ impl Looked {
                     &formed.options.secret,
                     formed.first_note(seat.set, seat.place),
                 );
-                let made = drive::format(&seat.path, &identity, geometry, secret, note.as_deref());
-                seat.found = Found::Formatted(made?);
+                match drive::format(&seat.path, &identity, geometry, secret, note.as_deref()) {
+                    Ok(made) => seat.found = Found::Formatted(made),
+                    Err(error) => {
+                        usable -= 1;
+                        let too_few = formed.fresh && 2 * usable <= all;
+                        if too_few || !self.others && new.contains(&seat.pool) {
+                            return Err(error.into());
+                        }
+                        seat.refuse(without_path(&error.to_string(), &seat.path));
+                    }
+                }
             }
         }
         Ok(())
@@ -564,10 +587,14 @@ pub(crate) fn open_one(
             drive::Error::Offline(why) => why.to_string(),
             other => other.to_string(),
         };
-        // Whoever says it names the path.
-        let path = format!("{}: ", path.display());
-        why.strip_prefix(&path).unwrap_or(&why).to_owned()
+        without_path(&why, path)
     })
+}
+
+/// What is wrong with a drive, for whoever names its path anyway.
+fn without_path(why: &str, path: &Path) -> String {
+    let path = format!("{}: ", path.display());
+    why.strip_prefix(&path).unwrap_or(why).to_owned()
 }
 
 /// Random bytes for an identity.

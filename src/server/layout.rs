@@ -130,6 +130,15 @@ impl Layout {
         }
     }
 
+    /// The pools, by the numbers that this gave them, of which it says that they have not begun. Of none, if nothing was noted.
+    pub(crate) fn unbegun(&self, config: &Config) -> BTreeSet<u16> {
+        let pools = config.pools.iter().map(|pool| pool.number);
+        let is_new = |pool: &u16| self.pools.get(pool).is_none_or(|lot| lot.left);
+        pools
+            .filter(|pool| self.changes > 0 && is_new(pool))
+            .collect()
+    }
+
     /// The number of each pool that is known.
     fn recognize(&self, config: &Config) -> Vec<Option<u16>> {
         let mut found: Vec<Option<u16>> = vec![None; config.pools.len()];

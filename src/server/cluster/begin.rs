@@ -156,7 +156,9 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
 async fn look_at(place: &Place) -> Result<Looked, FormError> {
     let (config, me) = (place.config.clone(), place.me);
     let looked = spawn_blocking(move || look(&config, me)).await;
-    looked.map_err(|_| FormError::Interrupted)?
+    let mut looked = looked.map_err(|_| FormError::Interrupted)??;
+    looked.unbegun = place.layout.unbegun(&place.config);
+    Ok(looked)
 }
 
 /// Waits a moment, unless all drives answer.
@@ -225,7 +227,8 @@ async fn founder(
         Some(secret) => key.bound_to(secret.expose()),
         None => key,
     };
-    let pledges = Pledges::open(looked.blanks(), &key).map_err(FoundError::Pledge)?;
+    let pledges = Pledges::open(looked.blanks(), looked.directories(), &key);
+    let pledges = pledges.map_err(FoundError::Pledge)?;
     Ok(Founder::new(place, key, pledges, looked.deployment()))
 }
 

@@ -216,7 +216,7 @@ impl Founder {
             };
             if let Some(founding) = decided {
                 let mut state = self.state.lock();
-                state.1.found(&founding)?;
+                state.1.found(&founding);
                 state.0 = Standing::Founded(founding.clone());
                 return Ok(founding);
             }

@@ -110,8 +110,8 @@ pub(crate) enum Answer {
     Refused(Attempt, Option<Attempt>),
 }
 
-/// An attempt as it is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// An attempt as it is written, and in the same order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     round: u64,
     node: u64,

@@ -159,10 +159,16 @@ pub(super) fn is_blank(seat: &NamedSeat) -> bool {
     matches!(seat.found, Found::Empty { .. } | Found::Missing)
 }
 
-/// A new deployment is made only where every directory may be formatted.
-pub(super) fn refuse_unusable(seats: &[NamedSeat]) -> Result<(), FormError> {
-    for seat in seats {
-        if !matches!(seat.found, Found::Empty { .. } | Found::Missing) {
+/// A node without drives begins only if every directory may be formatted. If there are `others`, it may be the
+/// replacement of one: then it goes on without those that cannot be read, as long as most are empty mounts.
+/// Plain directories may be what lies below the mounts of a controller that failed.
+pub(super) fn refuse_unusable(seats: &mut [NamedSeat], others: bool) -> Result<(), FormError> {
+    let is_new = |seat: &&NamedSeat| seat.found == Found::Empty { mounted: true };
+    let goes_on = others && 2 * seats.iter().filter(is_new).count() > seats.len();
+    for seat in seats.iter_mut().filter(|seat| !is_blank(seat)) {
+        if goes_on && matches!(seat.found, Found::Unreadable(_)) {
+            seat.refuse(seat.found.to_string());
+        } else {
             return Err(FormError::Unusable {
                 path: seat.path.clone(),
                 found: seat.found.to_string(),

@@ -132,6 +132,18 @@ fn a_node_that_lost_most_of_its_drives_begins_anew_with_what_is_there() {
     assert_eq!(formed.local().len(), 4);
 }
 
+/// Fails if a pool that was formatted in part waits for ever: nobody rebuilds a drive before it has begun.
+#[test]
+fn what_is_blank_in_a_pool_that_has_not_begun_is_formatted_at_the_start() {
+    let home = tempfile::tempdir().unwrap();
+    drop(start(home.path(), 1, Some(DEPLOYMENT)).unwrap());
+    fs::remove_dir_all(home.path().join("1/1")).unwrap();
+    fs::create_dir(home.path().join("1/1")).unwrap();
+    let mut looked = look(&config(home.path()), NodeId::new(1)).unwrap();
+    looked.unbegun.insert(0);
+    assert_eq!(looked.form(None, remote).unwrap().local().len(), 4);
+}
+
 /// As when a pool comes or goes, and the threshold changes.
 #[test]
 fn shares_that_are_replaced_give_the_secret_whichever_drive_fails() {
