@@ -55,7 +55,8 @@ impl Pledges {
     pub(crate) fn open(directories: Vec<PathBuf>, all: usize, key: &JoinKey) -> io::Result<Self> {
         let sealer = Sealer::new(&ClusterSecret::from_bytes(*key.subkey(SEAL_PURPOSE)));
         let mark = *key.subkey(MARK_PURPOSE);
-        let mut kept = Kept::default();
+        let (mut kept, needed) = (Kept::default(), all / 2 + 1);
+        let mut sound = directories.len();
         for directory in &directories {
             let pledge = Note::Pledge.read(directory)?.unwrap_or_default();
             let Some(sealed) = pledge.strip_prefix(&mark) else {
@@ -63,15 +64,19 @@ impl Pledges {
             };
             let opened = sealer.open(NAME, sealed);
             let read = opened.and_then(|(_, plain)| serde_json::from_slice::<Kept>(&plain).ok());
-            let read = read.ok_or_else(|| {
-                let path = directory.display();
-                io::Error::other(format!("{path} holds a damaged pledge"))
-            })?;
-            kept = kept.merge(read);
+            match read {
+                Some(read) => kept = kept.merge(read),
+                // The others must still show every promise.
+                None if sound - 1 + needed > all => sound -= 1,
+                None => {
+                    let path = directory.display();
+                    return Err(io::Error::other(format!("{path} holds a damaged pledge")));
+                }
+            }
         }
         Ok(Self {
             directories,
-            needed: all / 2 + 1,
+            needed,
             sealer,
             mark,
             kept,
@@ -166,5 +171,15 @@ mod tests {
         (1..3).for_each(|at| fs::remove_dir(obstacle(at)).unwrap());
         open(&paths[1..]).keep(&promise(3)).unwrap();
         assert!(open(&paths).acceptor() == promise(3));
+
+        let damage = |at: usize| {
+            let pledge = Note::Pledge.read(&paths[at]).unwrap().unwrap();
+            let cut = &pledge[..pledge.len() - 1];
+            Note::Pledge.write(&paths[at], cut).unwrap();
+        };
+        damage(1);
+        assert!(open(&paths).acceptor() == promise(3));
+        damage(2);
+        assert!(Pledges::open(paths.clone(), 3, &key).is_err());
     }
 }
