@@ -38,8 +38,10 @@ pub enum IntentError {
         /// Sets that are named.
         named: usize,
     },
-    /// A pool is not named that may hold something.
-    #[error("pool {0} is in use, and none of its drives are named: name them, or empty it first")]
+    /// A pool is not there that may hold something.
+    #[error(
+        "pool {0} is in use, and none of its drives are in the directories that are named: name or mount them, or empty it first"
+    )]
     LeftOut(u16),
     /// Nothing is left of a set: what was stored there would seem never to have been.
     #[error("pool {pool}, set {set}: none of the drives that are there belongs to it")]
