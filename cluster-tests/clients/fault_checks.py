@@ -254,6 +254,26 @@ def an_empty_drive_that_cannot_be_formatted_is_offline():
             readable(server.client(), bucket, keys, "without it")
 
 
+def formats_one_drive(server, drives):
+    """A start that ends as a kill may: behind the first of these drives."""
+    with read_only(drives[1]), contextlib.suppress(AssertionError):
+        server.start()
+    equal([(drive / "sarsen.json").exists() for drive in drives], [True, False, False, False], "what was formatted")
+
+
+@check
+def a_start_that_ended_while_it_formatted_is_made_again():
+    server = Server(pools=(4,))
+    formats_one_drive(server, server.drives)
+    with server:
+        bucket = server.bucket()
+        keys = store(server.client(), bucket, "before")
+        server.stop()
+        formats_one_drive(server, server.add_pool(4))
+        server.start()
+        readable(server.client(), bucket, keys, "with one more pool")
+
+
 @check
 def a_read_only_drive_serves_reads():
     with disks(1) as server, server:

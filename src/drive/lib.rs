@@ -25,7 +25,10 @@ pub use contract::{
 };
 pub use engine::{Limits, LocalDrive, Options, Standing, Stats};
 pub use failpoint::Failpoints;
-pub use files::{FormatError, Formatted, Found, Note, format, inspect, measure, premade_buckets};
+pub use files::{
+    FormatError, Formatted, Found, Note, format, inspect, inspect_unused, measure, premade_buckets,
+    unformat,
+};
 pub use register::{Register, Space};
 pub use sealing::{Secret, new_deployment};
 #[cfg(any(test, feature = "suite"))]

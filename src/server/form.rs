@@ -22,8 +22,9 @@ use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint, ObjectKeys};
 use crate::form::look::{
-    NamedSeat, check_any, check_enough, check_file_systems, check_sizes, formatted, has_mounts,
-    is_blank, judge, look_at, majority, note_mounts, refuse_unusable, side_by_side,
+    NamedSeat, check_any, check_enough, check_file_systems, check_sizes, forget_half_made,
+    formatted, has_mounts, is_blank, judge, look_at, majority, note_mounts, refuse_unusable,
+    side_by_side,
 };
 use crate::form::needs::Needs;
 use crate::form::pools::kept_pools;
@@ -220,6 +221,8 @@ pub(crate) struct Looked {
     pub(crate) keys: Option<ObjectKeys>,
     /// Pools that had not begun when this node last heard: a blank directory there is no lost drive.
     pub(crate) unbegun: BTreeSet<u16>,
+    /// Drives that count as blank directories.
+    half_made: BTreeSet<PathBuf>,
     seats: Vec<NamedSeat>,
     limits: Limits,
 }
@@ -228,7 +231,9 @@ pub(crate) struct Looked {
 pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
     let mut sets = named(&config.pools);
     let mut seats = look_at(&sets, me);
+    let mut half_made = BTreeSet::new();
     if config.nodes.len() < 2 {
+        half_made = forget_half_made(&mut seats);
         keep_numbers(&mut sets, &mut seats);
     }
     check_file_systems(&seats, config.dev)?;
@@ -243,6 +248,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         keeping: Keeping::of(config),
         keys: Some(config.keys.clone()),
         unbegun: BTreeSet::new(),
+        half_made,
         seats,
         limits: Limits::default(),
     })
@@ -457,6 +463,12 @@ impl Looked {
         let new = self.blank_pools(pools);
         let mut usable = self.blanks().len();
         let all = self.directories();
+        let due = self.seats.iter().filter(|seat| pools.contains(&seat.pool));
+        // All before the first is made anew: those of two attempts belong to two deployments.
+        for seat in due.filter(|seat| self.half_made.contains(&seat.path)) {
+            let path = seat.path.clone();
+            drive::unformat(&path).map_err(|source| drive::FormatError::Io { path, source })?;
+        }
         let seats = self.seats.iter_mut();
         let seats = seats.filter(|seat| seat.refused.is_none() && pools.contains(&seat.pool));
         for seat in seats {

@@ -124,6 +124,22 @@ fn format_locked(
     Ok(formatted)
 }
 
+/// Makes an empty directory of a drive that was never opened. Whatever else is at `path` stays as it is. Durable on return.
+pub fn unformat(path: &Path) -> io::Result<()> {
+    let Ok(root) = inspect::open_root(path) else {
+        return Ok(());
+    };
+    lock(&root)?;
+    let removed = match inspect::unused(&root) {
+        Some(_) => {
+            entries::remove_file(&root, identity::FILE_NAME).and_then(|()| rustix::fs::fsync(&root))
+        }
+        None => Ok(()),
+    };
+    unlock(&root);
+    Ok(removed?)
+}
+
 /// Takes the drive for this process until [`unlock`], or until its last descriptor is closed.
 pub(super) fn lock(root: &OwnedFd) -> Result<(), Errno> {
     rustix::fs::flock(root, FlockOperation::NonBlockingLockExclusive)
@@ -252,6 +268,21 @@ mod tests {
             again.ends_with("c: drive d1d1d1d1-d1d1-d1d1-d1d1-d1d1d1d1d1d1"),
             "{again}"
         );
+    }
+
+    #[test]
+    fn only_a_drive_that_was_never_opened_is_unformatted() {
+        let scratch = Scratch::new();
+        let (path, empty) = (scratch.path(), Found::Empty { mounted: false });
+        format_at(path).unwrap();
+        assert_eq!(inspect::inspect_unused(path).as_ref(), Some(&empty));
+        unformat(path).unwrap();
+        assert_eq!(inspect(path), empty);
+        format_at(path).unwrap();
+        drop(crate::files::Root::open(path, &sample().identity).unwrap());
+        assert_eq!(inspect::inspect_unused(path), None);
+        unformat(path).unwrap();
+        assert_eq!(inspect(path), Found::Formatted(sample()));
     }
 
     #[test]

@@ -95,6 +95,19 @@ pub fn inspect(path: &Path) -> Found {
     examine(path).0
 }
 
+/// What a drive would be without its identity, if it was formatted and never opened: [`Found::Empty`]. Reads only.
+pub fn inspect_unused(path: &Path) -> Option<Found> {
+    unused(&open_root(path).ok()?)
+}
+
+pub(super) fn unused(root: &OwnedFd) -> Option<Found> {
+    let mut names = entries::names(root).ok()?;
+    let at = names.iter().position(|name| name == identity::FILE_NAME)?;
+    names.remove(at);
+    let found = examine_unnamed(root, names, is_mount(root).ok()?).ok()?;
+    matches!(found, Found::Empty { .. }).then_some(found)
+}
+
 /// [`inspect`], with the open files where there is an identity that reads well.
 pub(super) fn examine(path: &Path) -> (Found, Option<Held>) {
     let root = match open_root(path) {
@@ -132,7 +145,9 @@ pub(super) fn examine_root(root: &OwnedFd) -> Result<(Found, Option<OwnedFd>), E
     let mounted = is_mount(root)?;
     let identity_file = match entries::open_file(root, identity::FILE_NAME) {
         Ok(file) => file,
-        Err(Errno::NOENT) => return Ok((examine_unnamed(root, mounted)?, None)),
+        Err(Errno::NOENT) => {
+            return Ok((examine_unnamed(root, entries::names(root)?, mounted)?, None));
+        }
         Err(Errno::LOOP) => return Ok((Found::Damaged("sarsen.json is not a plain file"), None)),
         Err(errno) => return Err(errno),
     };
@@ -177,8 +192,7 @@ fn is_premade_bucket(root: &OwnedFd, name: &str) -> bool {
 }
 
 /// A directory without identity: empty but for what an interrupted formatting leaves and for buckets to be, or not ours.
-fn examine_unnamed(root: &OwnedFd, mounted: bool) -> Result<Found, Errno> {
-    let mut names = entries::names(root)?;
+fn examine_unnamed(root: &OwnedFd, mut names: Vec<String>, mounted: bool) -> Result<Found, Errno> {
     names.sort_unstable();
     let all_ours = [INDEX, SHARDS, TMP]
         .iter()

@@ -31,9 +31,9 @@ mod staging;
 mod walk;
 mod workers;
 
-pub use format::{FormatError, format};
+pub use format::{FormatError, format, unformat};
 pub use identity::Formatted;
-pub use inspect::{Found, inspect, premade_buckets};
+pub use inspect::{Found, inspect, inspect_unused, premade_buckets};
 pub use note::Note;
 pub use speed::measure;
 

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drive::{Formatted, Found, Note, inspect};
+use drive::{Formatted, Found, Note, inspect, inspect_unused};
 use rustix::io::Errno;
 use types::{DeploymentId, NodeId};
 
@@ -25,6 +25,8 @@ pub(super) struct NamedSeat {
     pub(super) set: usize,
     pub(super) place: usize,
     pub(super) found: Found,
+    /// What that would be without its identity, if it is a drive that was never opened.
+    unused: Option<Found>,
     /// What is wrong with the file system below it, if anything.
     unfit: Option<&'static str>,
     /// Whether a note there says that other drives of this node are mounts.
@@ -81,25 +83,50 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
         let path = endpoint.path.clone();
         move || {
             let beside_mounts = matches!(Note::Mounts.read(&path), Ok(Some(_)));
-            (inspect(&path), unfit(&path), beside_mounts)
+            (
+                inspect(&path),
+                inspect_unused(&path),
+                unfit(&path),
+                beside_mounts,
+            )
         }
     };
     let seen = side_by_side(named.iter().map(look_at).collect(), LOOK_WAIT);
     let seat = |((set, place, endpoint), seen): ((usize, usize, &Endpoint), Option<_>)| {
-        let hangs = (Found::Unreadable(Errno::TIMEDOUT), None, false);
-        let (found, unfit, beside_mounts) = seen.unwrap_or(hangs);
+        let hangs = (Found::Unreadable(Errno::TIMEDOUT), None, None, false);
+        let (found, unused, unfit, beside_mounts) = seen.unwrap_or(hangs);
         NamedSeat {
             path: endpoint.path.clone(),
             pool: sets.get(set).map_or(0, |set| set.at.0),
             set,
             place,
             found,
+            unused,
             unfit,
             beside_mounts,
             refused: None,
         }
     };
     named.into_iter().zip(seen).map(seat).collect()
+}
+
+/// Takes a pool for blank whose formatting was cut short: some of its directories are, and no drive was ever opened. Says
+/// where the drives are.
+pub(super) fn forget_half_made(seats: &mut [NamedSeat]) -> BTreeSet<PathBuf> {
+    let mut half_made = BTreeSet::new();
+    for pool in seats.chunk_by_mut(|one, other| one.pool == other.pool) {
+        let holds_nothing = |seat: &NamedSeat| is_blank(seat) || seat.unused.is_some();
+        if !(pool.iter().any(is_blank) && pool.iter().all(holds_nothing)) {
+            continue;
+        }
+        for seat in pool {
+            if let Some(empty) = seat.unused.take() {
+                seat.found = empty;
+                half_made.insert(seat.path.clone());
+            }
+        }
+    }
+    half_made
 }
 
 /// A drive must keep what it was told to sync; tests may do without.
