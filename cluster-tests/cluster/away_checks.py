@@ -12,7 +12,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from any_node_checks import names
 from damage_checks import fill, verify
-from fault_checks import logged, read_only, run, shut_down
+from fault_checks import logged, mount, read_only, run, shut_down
 from harness import MIB, body, check, equal, refused, sign, soon
 from lab import Lab, Node
 from load import IMPATIENT
@@ -258,7 +258,8 @@ def a_replaced_node_starts_without_a_disk_that_is_bad():
             equal(logged(node, why), True, why)
             verify(node, *stored, f"a disk {why}")
             node.kill()
-            run(f"umount {drive}; mount -o loop {drive}.img {drive}")
+            run(f"umount {drive}")
+            mount(drive)
             node.start()
         counted(lab)
 

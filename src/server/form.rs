@@ -148,8 +148,6 @@ pub(crate) struct Looked {
     pub(crate) keys: Option<ObjectKeys>,
     /// Pools that had not begun when this node last heard: a blank directory there is no lost drive.
     pub(crate) unbegun: BTreeSet<u16>,
-    /// Drives that count as blank directories.
-    half_made: BTreeSet<PathBuf>,
     seats: Vec<NamedSeat>,
     limits: Limits,
 }
@@ -158,24 +156,23 @@ pub(crate) struct Looked {
 pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
     let mut sets = named(&config.pools);
     let mut seats = look_at(&sets, me);
-    let mut half_made = BTreeSet::new();
-    if config.nodes.len() < 2 {
-        half_made = forget_half_made(&mut seats);
+    let others = config.nodes.len() > 1;
+    if !others {
+        forget_half_made(&mut seats);
         keep_numbers(&mut sets, &mut seats);
     }
     check_file_systems(&seats, config.dev)?;
     if majority(&seats).is_none() {
-        refuse_unusable(&mut seats, config.nodes.len() > 1)?;
+        refuse_unusable(&mut seats, others)?;
     }
     Ok(Looked {
         sets,
         me,
-        others: config.nodes.len() > 1,
+        others,
         dev: config.dev,
         keeping: Keeping::of(config),
         keys: Some(config.keys.clone()),
         unbegun: BTreeSet::new(),
-        half_made,
         seats,
         limits: Limits::default(),
     })
@@ -326,10 +323,11 @@ impl Looked {
         let (lost, added): (BTreeSet<u16>, _) = blank.into_iter().partition(is_lost);
         self.put_off(&lost);
         self.check(&lost)?;
-        let is_missing =
-            |seat: &&NamedSeat| !known.contains(&seat.pool) && matches!(seat.found, Found::Missing);
-        let mut new = self.seats.iter().filter(|seat| added.contains(&seat.pool));
-        if let Some(seat) = new.find(is_missing) {
+        let unknown = &added - &known;
+        let is_missing = |seat: &&NamedSeat| {
+            unknown.contains(&seat.pool) && matches!(seat.found, Found::Missing)
+        };
+        if let Some(seat) = self.seats.iter().find(is_missing) {
             return Err(FormError::Unusable {
                 path: seat.path.clone(),
                 found: "no such directory: those of a new pool must be there".to_owned(),
@@ -392,7 +390,7 @@ impl Looked {
         let all = self.directories();
         let due = self.seats.iter().filter(|seat| pools.contains(&seat.pool));
         // All before the first is made anew: those of two attempts belong to two deployments.
-        for seat in due.filter(|seat| self.half_made.contains(&seat.path)) {
+        for seat in due.filter(|seat| seat.half_made) {
             let path = seat.path.clone();
             drive::unformat(&path).map_err(|source| drive::FormatError::Io { path, source })?;
         }

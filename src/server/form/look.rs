@@ -27,6 +27,8 @@ pub(super) struct NamedSeat {
     pub(super) found: Found,
     /// What that would be without its identity, if it is a drive that was never opened.
     unused: Option<Found>,
+    /// Whether it is such a drive, and counts as that.
+    pub(super) half_made: bool,
     /// What is wrong with the file system below it, if anything.
     unfit: Option<&'static str>,
     /// Whether a note there says that other drives of this node are mounts.
@@ -102,6 +104,7 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
             place,
             found,
             unused,
+            half_made: false,
             unfit,
             beside_mounts,
             refused: None,
@@ -110,10 +113,8 @@ pub(super) fn look_at(sets: &[Set<Endpoint>], me: NodeId) -> Vec<NamedSeat> {
     named.into_iter().zip(seen).map(seat).collect()
 }
 
-/// Takes a pool for blank whose formatting was cut short: some of its directories are, and no drive was ever opened. Says
-/// where the drives are.
-pub(super) fn forget_half_made(seats: &mut [NamedSeat]) -> BTreeSet<PathBuf> {
-    let mut half_made = BTreeSet::new();
+/// Takes a pool for blank whose formatting was cut short: some of its directories are, and no drive was ever opened.
+pub(super) fn forget_half_made(seats: &mut [NamedSeat]) {
     for pool in seats.chunk_by_mut(|one, other| one.pool == other.pool) {
         let holds_nothing = |seat: &NamedSeat| is_blank(seat) || seat.unused.is_some();
         if !(pool.iter().any(is_blank) && pool.iter().all(holds_nothing)) {
@@ -121,12 +122,10 @@ pub(super) fn forget_half_made(seats: &mut [NamedSeat]) -> BTreeSet<PathBuf> {
         }
         for seat in pool {
             if let Some(empty) = seat.unused.take() {
-                seat.found = empty;
-                half_made.insert(seat.path.clone());
+                (seat.found, seat.half_made) = (empty, true);
             }
         }
     }
-    half_made
 }
 
 /// A drive must keep what it was told to sync; tests may do without.
