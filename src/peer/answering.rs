@@ -37,8 +37,14 @@ pub(crate) struct Seated {
 
 impl Seated {
     pub(crate) fn find(host: &Host, to: Option<wire::Addressee>) -> Result<Self, Refused> {
-        let read = |to: wire::Addressee| Some((codec::read_seat(to.seat?)?, to.drive?, to.votes));
-        let (seat, id, votes) = to.and_then(read).ok_or_else(unreadable)?;
+        let read = |to: wire::Addressee| Some((codec::read_seat(to.seat?)?, to.drive?, to));
+        let (seat, id, to) = to.and_then(read).ok_or_else(unreadable)?;
+        let votes = to.votes;
+        // An older release names none.
+        if votes && (1..host.roster().of(seat).membership.as_u64()).contains(&to.membership) {
+            let why = "its set has admitted a drive of which this node has not heard";
+            return Err(refusal(&Error::Offline(why.into())));
+        }
         let drive = host.drive(seat).ok_or_else(|| {
             let (pool, set, place) = seat;
             let why = format!("no drive at pool {pool}, set {set}, place {place} yet");
@@ -238,8 +244,17 @@ async fn commit(host: &Host, request: wire::CommitRequest) -> Said {
 }
 
 async fn rows(host: &Host, request: wire::RowsRequest) -> Said {
-    let seated = Seated::find(host, request.to)?;
     let raise = request.raise.map(codec::read_fence);
+    // A holder hears of an admission from the drive's fence, and then goes on.
+    let by_fence = |to| wire::Addressee {
+        membership: 0,
+        ..to
+    };
+    let to = match raise {
+        Some(_) => request.to.map(by_fence),
+        None => request.to,
+    };
+    let seated = Seated::find(host, to)?;
     let slot = wire::Fence {
         slot: request.slot,
         epoch: 0,

@@ -17,6 +17,7 @@ use crate::host::Service;
 use crate::line::{MESSAGE_LEN_MAX, unsent};
 use crate::node::Node;
 use crate::remote::{RemoteDrive, RemoteSeat};
+use crate::roster::Roster;
 use crate::talk::not_sent;
 use crate::wire::CallRequest;
 use crate::wire::answer::Answer;
@@ -54,6 +55,7 @@ pub struct Peers {
     nodes: BTreeMap<NodeId, Arc<Node>>,
     tls: TlsConnector,
     words: Arc<Words>,
+    roster: Arc<Roster>,
 }
 
 impl Peers {
@@ -74,6 +76,7 @@ impl Peers {
             nodes: nodes.collect(),
             tls,
             words: Arc::default(),
+            roster: Arc::default(),
         })
     }
 
@@ -149,13 +152,19 @@ impl Peers {
             .collect()
     }
 
+    /// By what it knows which drives to believe.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
     /// A drive of another node, by its seat. Its identity is `expected` until the node was heard; a
     /// drive id of zeros expects none. To be called within a runtime.
     pub fn drive(&self, node: NodeId, expected: Identity) -> Arc<RemoteDrive> {
         let known = self.nodes.get(&node).cloned();
         // A node without an address is never reached, and says so.
         let node = known.unwrap_or_else(|| Node::new(node, "", &self.tls));
-        let seat = RemoteSeat::new(Arc::clone(&node), expected, Arc::clone(&self.words));
+        let (words, roster) = (Arc::clone(&self.words), Arc::clone(&self.roster));
+        let seat = RemoteSeat::new(Arc::clone(&node), expected, words, roster);
         node.watch(&seat);
         Arc::new(RemoteDrive { seat })
     }

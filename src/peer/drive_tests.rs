@@ -1,19 +1,20 @@
 //! A drive of another node keeps the contract of drives, and goes offline with its node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, Error, Fault, Identity, MetaWrite, Register, Reply, Rows,
-    RowsRequest, Scan, ScanPage, Settles, ShardReader, Stage, Status, Subject, Twin, Want,
+    Commit, Committed, Discard, Drive, Error, Fault, Fence, Identity, MetaWrite, Register, Reply,
+    Rows, RowsRequest, Scan, ScanPage, Settles, ShardReader, Stage, Status, Subject, Twin, Want,
     conformance,
 };
 use tokio::time::sleep;
-use types::{BucketId, DataId, DeploymentId, DriveId, ObjectKey, Slot};
+use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
 
 use crate::tests::{SEED, Served, TWO, caller, served};
-use crate::{Peers, RemoteDrive};
+use crate::{Admission, Peers, RemoteDrive};
 
 pub(crate) fn identity(drive: u8) -> Identity {
     Identity {
@@ -206,6 +207,54 @@ async fn another_drive_on_the_seat_does_not_answer_for_the_first() {
         sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(drive.rows(rows_request()).await, Ok(Vec::new()));
+}
+
+fn admitted(drive: u8, index: u64) -> BTreeMap<(u16, u16, u8), Admission> {
+    let admission = Admission {
+        drive: Some(identity(drive).drive),
+        membership: Epoch::new(0, index),
+    };
+    [((0, 0, 0), admission)].into()
+}
+
+#[tokio::test]
+async fn a_drive_that_was_replaced_is_not_believed() {
+    let served = served(&SEED).await;
+    let twin = Twin::new(identity(2), 0);
+    served.host.seat((0, 0, 0), Arc::new(twin));
+    let peers = caller(&SEED, &served.address);
+    peers.roster().set(admitted(2, 1));
+    let drive = peers.drive(TWO, identity(0));
+    until(&drive, |status| *status == Status::Online).await;
+    peers.roster().set(admitted(3, 2));
+    assert!(matches!(drive.status(), Status::Offline(_)));
+    let refused = drive.rows(rows_request()).await;
+    assert!(matches!(refused, Err(Error::Offline(_))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn who_has_not_heard_of_an_admission_gets_no_vote_but_under_a_fence() {
+    let served = served(&SEED).await;
+    let twin = Twin::new(identity(2), 0);
+    served.host.seat((0, 0, 0), Arc::new(twin));
+    served.host.roster().set(admitted(2, 5));
+    let peers = caller(&SEED, &served.address);
+    let drive = peers.drive(TWO, identity(0));
+    until(&drive, |status| *status == Status::Online).await;
+    for (index, answered) in [(0, true), (4, false), (5, true), (6, true)] {
+        peers.roster().set(admitted(2, index));
+        let mut request = rows_request();
+        assert_eq!(
+            drive.rows(request.clone()).await.is_ok(),
+            answered,
+            "{index}"
+        );
+        request.raise = Some(Fence {
+            slot: request.slot,
+            epoch: Epoch::new(0, 1),
+        });
+        assert_eq!(drive.rows(request).await, Ok(Vec::new()), "{index}");
+    }
 }
 
 #[tokio::test]

@@ -23,6 +23,7 @@ use crate::line::{
     CONNECTION_WINDOW, FRAME_LEN_MAX, Load, MESSAGE_LEN_MAX, PING_EVERY, STREAM_WINDOW,
 };
 use crate::protocol;
+use crate::roster::Roster;
 use crate::serve::Session;
 use crate::socket::{Socket, write_in_bursts};
 use crate::wire::node_server::NodeServer;
@@ -87,6 +88,7 @@ pub struct Host {
     me: NodeId,
     services: RwLock<BTreeMap<Service, Arc<dyn Answers>>>,
     seats: RwLock<BTreeMap<SeatId, Arc<dyn Drive>>>,
+    roster: Roster,
     pub(crate) streams: Streams,
     /// Each shard file that another node writes here has a receiver.
     pub(crate) staging: watch::Sender<()>,
@@ -101,6 +103,7 @@ impl Host {
             me,
             services: RwLock::default(),
             seats: RwLock::default(),
+            roster: Roster::default(),
             streams: Streams::default(),
             staging: watch::Sender::default(),
             retired: AtomicBool::new(false),
@@ -116,6 +119,11 @@ impl Host {
     /// Lets others use a local drive from now on.
     pub fn seat(&self, seat: (u16, u16, u8), drive: Arc<dyn Drive>) {
         self.seats.write().insert(seat, drive);
+    }
+
+    /// By what it knows who asks with an old membership index.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
     }
 
     /// This node is to stop soon: others hear that its drives are read-only, and code what is new for the rest. What they

@@ -259,7 +259,12 @@ mod tests {
             *pick(&mut node) = Line::new(Target { address, name, tls }, Load::Shards);
             let node = Arc::new(node);
             tokio::spawn(watch(Arc::downgrade(&node)));
-            let seat = RemoteSeat::new(Arc::clone(&node), identity(0), Arc::default());
+            let seat = RemoteSeat::new(
+                Arc::clone(&node),
+                identity(0),
+                Arc::default(),
+                Arc::default(),
+            );
             node.watch(&seat);
             until(|| node.calls.is_up() && (node.reads.is_up() || node.writes.is_up())).await;
             // The looks that all this caused pass.

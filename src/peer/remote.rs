@@ -21,6 +21,7 @@ use crate::line::{Client, Line};
 use crate::node::Node;
 use crate::pages::{self, UNREADABLE};
 use crate::reader::RemoteReader;
+use crate::roster::{Admission, Roster};
 use crate::settling::Settling;
 use crate::stage::RemoteStage;
 use crate::wire;
@@ -46,6 +47,7 @@ pub(crate) struct RemoteSeat {
     pub(crate) node: Arc<Node>,
     pub(crate) id: SeatId,
     pub(crate) words: Arc<Words>,
+    roster: Arc<Roster>,
     known: Mutex<Known>,
     settling: Settling,
 }
@@ -60,13 +62,32 @@ struct Known {
     acknowledged: bool,
 }
 
+impl Known {
+    /// How it fares, if it is the drive that the ledger has there.
+    fn status(&self, admission: Admission) -> Status {
+        match &self.status {
+            Status::Offline(why) => Status::Offline(Arc::clone(why)),
+            _ if admission.rules_out(self.identity.drive) => {
+                Status::Offline("it is not the drive that was admitted to its seat".into())
+            }
+            status => status.clone(),
+        }
+    }
+}
+
 impl RemoteSeat {
-    pub(crate) fn new(node: Arc<Node>, expected: Identity, words: Arc<Words>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        expected: Identity,
+        words: Arc<Words>,
+        roster: Arc<Roster>,
+    ) -> Arc<Self> {
         let why = format!("node {} was not heard yet", node.id);
         Arc::new(Self {
             node,
             id: (expected.pool, expected.set, expected.place),
             words,
+            roster,
             known: Mutex::new(Known {
                 identity: expected,
                 status: Status::Offline(why.into()),
@@ -124,14 +145,16 @@ impl RemoteSeat {
     /// Whom a request is for, by what its caller can know now: it takes the answer of a drive that is
     /// no more than joining for no vote.
     pub(crate) fn addressee(&self) -> Result<wire::Addressee, Error> {
+        let admission = self.roster.of(self.id);
         let known = self.known.lock();
-        if let Status::Offline(why) = &known.status {
-            return Err(Error::Offline(Arc::clone(why)));
+        if let Status::Offline(why) = known.status(admission) {
+            return Err(Error::Offline(why));
         }
         Ok(wire::Addressee {
             seat: Some(self.id.into()),
             drive: Some(known.identity.drive.to_bytes().into()),
             votes: known.status != Status::Joining,
+            membership: admission.membership.as_u64(),
         })
     }
 
@@ -268,7 +291,8 @@ impl Drive for RemoteDrive {
     }
 
     fn status(&self) -> Status {
-        self.seat.known.lock().status.clone()
+        let admission = self.seat.roster.of(self.seat.id);
+        self.seat.known.lock().status(admission)
     }
 
     fn commit(&self, commit: Commit) -> Reply<Committed> {

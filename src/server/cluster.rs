@@ -14,6 +14,7 @@ mod links;
 mod place;
 mod pledges;
 mod relay;
+mod roster;
 mod seating;
 mod ties;
 

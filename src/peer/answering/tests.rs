@@ -45,6 +45,7 @@ fn sound() -> [Question; 4] {
         seat: Some((0, 0, 0).into()),
         drive: Some(DRIVE.into()),
         votes: true,
+        membership: 1,
     });
     let fence = Some(wire::Fence {
         slot: 1000,

@@ -23,7 +23,7 @@ use crate::cluster::links::{GossipAnswers, GossipPost, LedgerAnswers, LedgerWire
 use crate::cluster::pledges::Pledges;
 use crate::cluster::relay::Relay;
 use crate::cluster::ties::{Ties, Voice};
-use crate::cluster::{Gate, Place, addresses, growth, lessor, seating};
+use crate::cluster::{Gate, Place, addresses, growth, lessor, roster, seating};
 use crate::config::{Config, Credential};
 use crate::form::{
     FormError, Formed, Looked, SecretError, has_fewer_pools, look, random, reopen_rolled_back,
@@ -117,6 +117,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     let made = intent::root(config, &ledger).await?;
 
     let mut tasks = JoinSet::new();
+    tasks.spawn(roster::follow(&voice, &host, &peers));
     let store = serve((gate, &host), &voice, Arc::clone(&peers), &mut tasks);
     seating::shut_out_older(&store, &ledger, &admitted).await;
     for seat in formed.own() {

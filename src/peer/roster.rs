@@ -1,0 +1,43 @@
+//! Which drive the ledger has admitted to each seat, as far as this node knows.
+//!
+//! A drive that was replaced may still be alive: its machine was paused, or cut off. It says that it votes, and lacks all that
+//! its successor acknowledged. So a node believes no drive but the admitted one, and refuses a vote to one who asks by an
+//! older membership index, and may count on such a drive (commit-rules.md, "replaced drive still alive somewhere").
+
+use std::collections::BTreeMap;
+
+use parking_lot::RwLock;
+use types::{DriveId, Epoch};
+
+use crate::host::SeatId;
+
+/// What the ledger says of a seat.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Admission {
+    /// The drive that may sit there; any, if the ledger names none.
+    pub drive: Option<DriveId>,
+    /// The membership index of its set.
+    pub membership: Epoch,
+}
+
+impl Admission {
+    /// Whether that drive is not the one.
+    pub fn rules_out(&self, drive: DriveId) -> bool {
+        self.drive.is_some_and(|admitted| admitted != drive)
+    }
+}
+
+/// The admissions of all seats.
+#[derive(Default)]
+pub struct Roster(RwLock<BTreeMap<SeatId, Admission>>);
+
+impl Roster {
+    /// Replaces all at once: an index never goes with a drive that it has ruled out.
+    pub fn set(&self, seats: BTreeMap<(u16, u16, u8), Admission>) {
+        *self.0.write() = seats;
+    }
+
+    pub(crate) fn of(&self, seat: SeatId) -> Admission {
+        self.0.read().get(&seat).copied().unwrap_or_default()
+    }
+}
