@@ -13,6 +13,7 @@ use types::DataId;
 pub(crate) struct OfflineDrive {
     identity: Identity,
     why: Arc<str>,
+    peers: Vec<(u8, u64)>,
 }
 
 impl OfflineDrive {
@@ -21,6 +22,15 @@ impl OfflineDrive {
         Self {
             identity,
             why: why.into(),
+            peers: Vec::new(),
+        }
+    }
+
+    /// What stands for a drive that does not serve yet: it tells what that remembers of its peers, and nothing else.
+    pub(crate) fn ahead_of(drive: &dyn Drive, why: &str) -> Self {
+        Self {
+            peers: drive.positions().1,
+            ..Self::new(drive.identity(), why)
         }
     }
 
@@ -87,6 +97,6 @@ impl Drive for OfflineDrive {
     }
 
     fn positions(&self) -> (u64, Vec<(u8, u64)>) {
-        (0, Vec::new())
+        (0, self.peers.clone())
     }
 }

@@ -26,13 +26,14 @@ use crate::cluster::ties::{Ties, Voice};
 use crate::cluster::{Gate, Place, addresses, growth, lessor, roster, seating};
 use crate::config::{Config, Credential};
 use crate::form::{
-    FormError, Formed, Looked, SecretError, has_fewer_pools, look, random, reopen_rolled_back,
-    share_out,
+    FormError, Formed, Looked, SecretError, has_fewer_pools, look, positions, random,
+    reopen_rolled_back, share_out, silence_rolled_back,
 };
 use crate::intent::{self, IntentError};
 use crate::layout::Layout;
 use crate::offline::OfflineDrive;
 use crate::root_key::RootKey;
+use crate::seat::NOBODY;
 use crate::stored::open_store;
 use crate::this_node::online;
 
@@ -98,7 +99,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     for seat in formed.seats().filter(|seat| seat.node() != place.me) {
         seat.connect(peers.drive(seat.node(), seat.identity()));
     }
-    compare(&formed).await;
+    let opened_at = compare(&formed, &host).await;
     let members = gossip(gate, &formed, &host, &peers).await?;
     let ledger = open_ledger(&place, &formed, &members, &peers).await?;
     let given = config.cluster_secret.as_ref();
@@ -109,6 +110,13 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
         Arc::new(LedgerAnswers(Arc::clone(&ledger))),
     );
     wait_for_ledger(&place, &ledger, &members).await;
+    // Now most nodes are there, whenever they started.
+    hear_from(
+        &formed,
+        members.living().map(|member| member.node).collect(),
+    )
+    .await;
+    silence_rolled_back(&formed, &opened_at).await;
     let voice = Voice::new(&place, &formed, &ledger, &members);
     seating::form(&ledger, &members, &formed, &place.nodes, || voice.say()).await?;
     growth::make_ready(&ledger, &formed).await?;
@@ -120,11 +128,9 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     tasks.spawn(roster::follow(&voice, &host, &peers));
     let store = serve((gate, &host), &voice, Arc::clone(&peers), &mut tasks);
     seating::shut_out_older(&store, &ledger, &admitted).await;
-    for seat in formed.own() {
-        let at = seat.identity();
-        let drive: Arc<dyn Drive> = Arc::clone(seat) as _;
-        host.seat((at.pool, at.set, at.place), drive);
-    }
+    formed
+        .own()
+        .for_each(|seat| offer(&host, Arc::clone(seat) as _));
     tasks.spawn(Arc::clone(&voice).speak());
     tasks.spawn(growth::run(Arc::clone(&voice), founder));
     // Not all nodes may know one that has no part in anything yet.
@@ -170,13 +176,37 @@ async fn hear_of_drives(formed: &Formed) {
     }
 }
 
-/// Looks whether other nodes remember more of this node's drives than they know themselves. Nodes that
-/// start at the same time do not say: then it shows later.
-async fn compare(formed: &Arc<Formed>) {
-    hear_of_drives(formed).await;
-    let formed = Arc::clone(formed);
+/// Waits a moment, unless each of these nodes has told of its drives.
+async fn hear_from(formed: &Formed, nodes: BTreeSet<NodeId>) {
+    let deadline = Instant::now() + HEAR_WAIT;
+    let is_heard = |node: &NodeId| {
+        let mut seats = formed.seats().filter(|seat| seat.node() == *node);
+        seats.any(|seat| seat.identity().drive != NOBODY)
+    };
+    while !nodes.iter().all(is_heard) && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+fn offer(host: &Host, drive: Arc<dyn Drive>) {
+    let at = drive.identity();
+    host.seat((at.pool, at.set, at.place), drive);
+}
+
+/// Tells other nodes what this one's drives remember of theirs, and looks whether they remember more of these than they know
+/// themselves. Says where their logs end then.
+async fn compare(formed: &Arc<Formed>, host: &Host) -> Vec<u64> {
+    for seat in formed.own() {
+        offer(
+            host,
+            Arc::new(OfflineDrive::ahead_of(&**seat, "its node is starting")),
+        );
+    }
+    hear_from(formed, formed.nodes()).await;
+    let own = Arc::clone(formed);
     // Whoever panics there leaves its drives as they are.
-    let _ = spawn_blocking(move || reopen_rolled_back(&formed)).await;
+    let _ = spawn_blocking(move || reopen_rolled_back(&own)).await;
+    positions(formed)
 }
 
 /// Opens the store, has it hear of leases, and lets other nodes send it errands.

@@ -1,6 +1,6 @@
 //! Drives that have forgotten what they acknowledged.
 
-use drive::{Drive, Identity, Options};
+use drive::{Drive, Identity, Options, Standing};
 
 use crate::form::{Formed, open_one, seat_among};
 
@@ -25,6 +25,34 @@ pub(crate) fn reopen_rolled_back(formed: &Formed) {
         match open_one(seat.path(), &identity, &options) {
             Ok(drive) => seat.take(drive),
             Err(error) => seat.refuse(&error),
+        }
+    }
+}
+
+/// Where the logs of this node's drives end, seat by seat.
+pub(crate) fn positions(formed: &Formed) -> Vec<u64> {
+    formed.own().map(|seat| seat.positions().0).collect()
+}
+
+/// The same for peers that were heard only after the ledger had begun to write: that hides what a drive forgot, so it is
+/// judged by its [`positions`] of before. None may have served since, or its peers would remember that.
+pub(crate) async fn silence_rolled_back(formed: &Formed, before: &[u64]) {
+    for (seat, before) in formed.own().zip(before) {
+        let remembered = remembered(formed, &seat.identity());
+        let drive = seat
+            .local()
+            .filter(|drive| drive.standing() == Standing::Voting);
+        let Some(drive) = drive.filter(|_| *before < remembered) else {
+            continue;
+        };
+        tracing::error!(path = %seat.path().display(), "a drive knows less than its peers remember of it: it does not vote until it is rebuilt");
+        let joined = match drive.set_standing(Standing::Joining).await {
+            Ok(()) => drive.go_on_behind(remembered).await,
+            failed => failed,
+        };
+        drop(drive);
+        if let Err(error) = joined {
+            seat.refuse(&error.to_string());
         }
     }
 }
