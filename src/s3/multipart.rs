@@ -18,7 +18,7 @@ use crate::body::{algorithm_of, kept, kind_of};
 use crate::complete::{etag_of, judge};
 use crate::door::{Call, Door};
 use crate::error::of_store;
-use crate::object::{VERSION_ID, expect, properties, shown, versioning};
+use crate::object::{expect, properties, shown, versioning, with_version};
 use crate::sealing::{self, At, Lock, Opening, Sealing};
 
 /// The largest part (S3 User Guide, "Multipart upload limits").
@@ -387,10 +387,7 @@ fn completed(bucket: &BucketName, key: &ObjectKey, written: &Written, versioned:
         checksum: checksum.as_ref(),
     });
     let answer = Answer::xml(StatusCode::OK, document);
-    if versioned {
-        return answer.with(VERSION_ID, &written.version.to_string());
-    }
-    answer
+    with_version(answer, versioned, written.version)
 }
 
 pub(crate) async fn abort(

@@ -218,9 +218,9 @@ pub(crate) fn of_marker(
         .with_header(VERSION_ID, marker.to_string())
 }
 
-/// Names the version, if the bucket ever kept versions.
+/// Names the version, if the bucket ever kept versions: it may have begun to during the request.
 pub(crate) fn with_version(answer: Answer, versioned: bool, version: VersionId) -> Answer {
-    if versioned {
+    if versioned || version != VersionId::Null {
         answer.with(VERSION_ID, &version.to_string())
     } else {
         answer

@@ -40,6 +40,11 @@ pub(crate) enum Leg {
 pub(crate) async fn run(node: &ThisNode, leg: Leg) -> Result<Vec<u8>, String> {
     let written = match leg {
         Leg::Objects(lap) => {
+            // Its bucket was only just made.
+            node.ledger
+                .barrier()
+                .await
+                .map_err(|error| error.to_string())?;
             serde_json::to_vec(&objects::run(&node.store, node.formed.me, &lap).await?)
         }
         Leg::Drives(files) => serde_json::to_vec(&drives::run(&node.formed, &files).await),

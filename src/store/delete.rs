@@ -48,6 +48,11 @@ impl ErasureSet {
         delete: &Delete,
     ) -> Result<Deleted, Error> {
         let pass = self.holder.enter(&spot.register).await?;
+        let lease = self.holder.lease(spot.slot)?;
+        let delete = &Delete {
+            versioning: self.versioning(spot, lease, delete.versioning)?,
+            ..delete.clone()
+        };
         let want = match (delete.version, delete.versioning) {
             (Some(VersionId::Born(born)), _) => Want::Born(born),
             (Some(VersionId::Null), _) | (None, Versioning::Off) => Want::Null,

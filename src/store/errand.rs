@@ -115,11 +115,12 @@ impl Work {
         matches!(self, Self::Order(draft) | Self::Part(draft) if draft.is_staged())
     }
 
-    /// Whether it puts something into a bucket.
+    /// Whether it may put something into a bucket, be it a delete marker.
     pub(crate) fn adds(&self) -> bool {
         match self {
             Self::Order(_) | Self::Begin(_) | Self::Part(_) | Self::Complete(_) => true,
-            Self::Delete(_) | Self::Amend(..) | Self::Completed(..) | Self::GiveUp(_) => false,
+            Self::Delete(_) => true,
+            Self::Amend(..) | Self::Completed(..) | Self::GiveUp(_) => false,
             Self::Look(_) | Self::History | Self::Heal(_) | Self::Examine(_) => false,
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Register, Row, Stage, Want};
+use drive::{Register, Row, Space, Stage, Want};
 use erasure::{Layout, ShardKey};
 use quorum::{Places, Rule, left_out};
 use seal::Salt;
@@ -79,15 +79,15 @@ impl Body for Bytes {
     }
 }
 
-/// A bucket's versioning, as far as a write minds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A bucket's versioning, as far as a write minds, by how much it keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Versioning {
     /// Never switched on: a write replaces everything older.
     Off,
-    /// Each write makes a version.
-    Enabled,
     /// A write replaces the null version.
     Suspended,
+    /// Each write makes a version.
+    Enabled,
 }
 
 /// A write.
@@ -285,7 +285,7 @@ impl ErasureSet {
         content: &Content,
     ) -> Result<Written, Error> {
         let refitted = self.refit(spot, change, content).await?;
-        let (change, content) = match &refitted {
+        let (mut change, content) = match &refitted {
             Some((content, properties)) => {
                 let change = Change {
                     properties,
@@ -296,6 +296,9 @@ impl ErasureSet {
             None => (*change, content),
         };
         let register = &spot.register;
+        if register.space() == Space::Objects {
+            change.versioning = self.versioning(spot, lease, change.versioning)?;
+        }
         let blind =
             change.versioning == Versioning::Off && matches!(change.expect, Expect::Anything);
         let mut prev = Order::ZERO;

@@ -28,6 +28,7 @@ use crate::laggards::Laggards;
 use crate::md5::Md5Lanes;
 use crate::shards::state_of;
 use crate::slots::Slots;
+use crate::terms::Terms;
 use crate::unhealed::Unhealed;
 
 /// Another drive is asked when those asked so far leave this much silence.
@@ -76,6 +77,7 @@ pub(crate) struct ErasureSet {
     pub(crate) counters: Arc<Counters>,
     pub(crate) collector: Collector,
     pub(crate) binder: OnceLock<Arc<Binder>>,
+    pub(crate) terms: OnceLock<Arc<dyn Terms>>,
     /// The way to the holders of other slots.
     pub(crate) holders: Arc<dyn Holders>,
     /// The slots on the move whose old home this is.
@@ -152,6 +154,7 @@ impl ErasureSet {
             verifying: Room::new(),
             collector,
             binder: OnceLock::new(),
+            terms: OnceLock::new(),
             holders: Arc::clone(&shared.holders),
             deployment: config.deployment,
             pool: config.pool,

@@ -274,7 +274,5 @@ impl Arrival {
 }
 
 fn adds_to(register: &Register, work: &Work) -> Option<BucketId> {
-    let bucket = register.as_bytes().first_chunk()?;
-    work.adds()
-        .then(|| BucketId::from_u64(u64::from_be_bytes(*bucket)))
+    work.adds().then(|| register.bucket())
 }

@@ -1,14 +1,15 @@
 //! The end of a bucket: the ledger closes it, all holders drain it, it is looked through, and then it is gone or back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledger::{Command, Ledger, ProposeError};
-use store::{ListRequest, Store, VersionsRequest};
+use ledger::{Bucket, Command, Ledger, ProposeError, State};
+use parking_lot::RwLock;
+use store::{ListRequest, Store, Terms, Versioning, VersionsRequest};
 use tokio::time::sleep;
-use types::{BucketId, Timestamp};
+use types::{BucketId, Epoch, Timestamp};
 
 /// A deletion that has kept its bucket closed for so long was given up, or died with its process.
 const CLOSED_MAX: Duration = Duration::from_secs(60);
@@ -131,6 +132,55 @@ pub async fn answer_errand(
         return Err("this node may not know that the bucket is closed");
     }
     Ok(store.answer(errand).await)
+}
+
+/// Buckets as this node's ledger has them.
+pub struct LedgerTerms {
+    ledger: Arc<Ledger>,
+    /// The names under which they were seen last: each write asks, and there may be thousands.
+    names: RwLock<HashMap<BucketId, String>>,
+}
+
+impl LedgerTerms {
+    /// Those of this ledger.
+    pub fn new(ledger: &Arc<Ledger>) -> Self {
+        Self {
+            ledger: Arc::clone(ledger),
+            names: RwLock::default(),
+        }
+    }
+
+    fn find<'s>(&self, state: &'s State, id: BucketId) -> Option<&'s Bucket> {
+        let named = self
+            .names
+            .read()
+            .get(&id)
+            .and_then(|name| state.buckets.get(name));
+        if let Some(named) = named {
+            return (named.id() == id).then_some(named);
+        }
+        let names = state
+            .buckets
+            .iter()
+            .map(|(name, bucket)| (bucket.id(), name.clone()));
+        *self.names.write() = names.collect();
+        state.buckets.values().find(|bucket| bucket.id() == id)
+    }
+}
+
+impl Terms for LedgerTerms {
+    /// A deletion waits for the holders that there are by then, or fences them. One that was silent and gets its lease later
+    /// knows of all that was closed before.
+    fn of(&self, id: BucketId, lease: Epoch) -> Option<Versioning> {
+        let state = self.ledger.view();
+        let bucket = self.find(&state, id)?;
+        let is_open = !bucket.deleting || lease.as_u64() < bucket.closed;
+        is_open.then_some(match bucket.versioning {
+            ledger::Versioning::Off => Versioning::Off,
+            ledger::Versioning::Suspended => Versioning::Suspended,
+            ledger::Versioning::Enabled => Versioning::Enabled,
+        })
+    }
 }
 
 /// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use types::{DeploymentId, NodeId};
-use upkeep::Follower;
+use upkeep::{Follower, LedgerTerms};
 
 use crate::begun::Begun;
 use crate::cluster::found::{FoundError, Founder};
@@ -229,6 +229,7 @@ fn serve(
         told,
     };
     let store = Arc::new(open_store(&voice.formed, ledger, Arc::new(router)));
+    store.go_by(LedgerTerms::new(ledger));
     let follower = Follower::new(me, gate.start);
     tasks.spawn(follower.run(Arc::clone(ledger), Arc::clone(&store), tell));
     let answers = StoreAnswers {

@@ -11,7 +11,7 @@ use drive::{Drive, Fault, Twin};
 use ledger::{ClusterSecret, Command, Ledger, LedgerConfig};
 use store::{
     Delete, Expect, Holders, NewUpload, Nobody, Properties, Put, Sending, Sent, SetConfig, Store,
-    Versioning,
+    Terms, Versioning,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ use types::{
     BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, Slot, StartId, StorageClass,
     Timestamp,
 };
-use upkeep::{DeleteBucketError, Follower, Pace, Upkeep, delete_bucket, renew_leases};
+use upkeep::{DeleteBucketError, Follower, LedgerTerms, Pace, Upkeep, delete_bucket, renew_leases};
 
 /// A process that is alone, and whose store never catches up with the ledger.
 struct Lagging;
@@ -122,6 +122,37 @@ async fn a_node_that_lags_behind_the_ledger_deletes_no_bucket() {
         "{deleted:?}"
     );
     assert!(!ledger.view().buckets.get("abc").unwrap().deleting);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_that_is_closed_takes_objects_under_older_leases_alone() {
+    let twins = [0, 1, 2, 3].map(|place| Twin::at(0, place));
+    let (ledger, _store) = node_on(&twins, Arc::new(Nobody)).await;
+    let name = || "abc".to_owned();
+    let create = Command::CreateBucket {
+        name: name(),
+        created_ms: 1,
+    };
+    let older = ledger.propose(create).await.unwrap();
+    let bucket = ledger.view().buckets.get("abc").unwrap().id();
+    let id = bucket.as_u64();
+    let closed = ledger.propose(Command::BeginDeleteBucket { name: name(), id });
+    let since = Some(closed.await.unwrap().as_u64());
+    let newer = ledger
+        .propose(Command::Grant { node: 1, start: 2 })
+        .await
+        .unwrap();
+    let terms = LedgerTerms::new(&ledger);
+    let open = || [older, newer].map(|lease| terms.of(bucket, lease).is_some());
+    assert_eq!(open(), [true, false]);
+    let end = Command::EndDeleteBucket {
+        name: name(),
+        id,
+        empty: true,
+        since,
+    };
+    ledger.propose(end).await.unwrap();
+    assert_eq!(open(), [false, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,6 +100,7 @@ impl Node {
             Arc::new(way),
         ));
         store.bind_by(Binder::new(ledger.keyring_root()));
+        store.go_by(upkeep::LedgerTerms::new(&ledger));
         store.set_homes(&upkeep::homes_of(&ledger.view().pools));
         let (node, start) = holder(world, me);
         let follow = Follower::new(node, start).run(Arc::clone(&ledger), Arc::clone(&store), tell);

@@ -106,7 +106,10 @@ impl Holders for Way {
         let answers: Vec<_> = others
             .map(|node| self.bring(node, errand.clone()))
             .collect();
-        Box::pin(join_all(answers))
+        // Gossip may take any node for dead that does not answer, and then it is not asked.
+        let living =
+            |answers: Vec<Result<_, _>>| answers.into_iter().filter(Result::is_ok).collect();
+        Box::pin(async move { living(join_all(answers).await) })
     }
 
     fn catch_up(&self) -> Sending<bool> {
