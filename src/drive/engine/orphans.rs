@@ -83,16 +83,16 @@ fn lists(shared: &Shared, register: &Register, data: DataId) -> Result<bool, Err
         |_, value| {
             match value.head.placed {
                 Placed::File => listed |= value.head.data == data,
-                Placed::Parts => parts.push(value.at),
+                Placed::Parts => parts.push(value),
                 Placed::Nowhere | Placed::Inline => {}
             }
             !listed
         },
     )?;
-    for at in parts {
-        let row = shared.read_log(at, Part::Row)?;
+    for value in parts {
+        let row = shared.read_log(value.at, Part::Row)?;
         listed |= row
-            .row(&shared.log_keys)?
+            .row(&shared.log_keys, &value)?
             .file_ids()
             .any(|file| file == data);
     }

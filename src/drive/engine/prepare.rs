@@ -171,7 +171,7 @@ impl Committer {
             None => {
                 let bytes = self.shared.read_log(held.value.at, Part::Row);
                 if let Ok(bytes) = &bytes
-                    && let Ok(here) = bytes.row(&self.shared.log_keys)
+                    && let Ok(here) = bytes.row(&self.shared.log_keys, &held.value)
                     && (here.tail() != &row.tail[..]
                         || !here.file_ids().eq(row.files.iter().copied()))
                 {
@@ -450,7 +450,12 @@ impl Committer {
                 (_, Some(row)) => files.extend(row.files.iter().copied()),
                 (Placed::Parts, None) => {
                     let bytes = self.shared.read_log(held.value.at, Part::Row).ok()?;
-                    files.extend(bytes.row(&self.shared.log_keys).ok()?.file_ids());
+                    files.extend(
+                        bytes
+                            .row(&self.shared.log_keys, &held.value)
+                            .ok()?
+                            .file_ids(),
+                    );
                 }
             }
         }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{DataId, Head, Kind, Order, Slot, VersionId};
 
-use super::head::{Value, decode_head, decode_value};
+use super::head::{Value, decode_value};
 use super::keys;
 use super::settled::Settled;
-use super::shared::{Part, Shared};
+use super::shared::{FOREIGN_ROW, Part, Shared};
 use super::stats::Counters;
 use super::tree::Tree;
 use crate::contract::{
@@ -86,8 +86,6 @@ impl From<Error> for Refusal {
 
 /// A row of the log, and its frame.
 type Found = (Option<Arc<Row>>, Option<Bytes>);
-
-const FOREIGN_ROW: Error = Error::Corrupt("row in the log is not the one that the index names");
 
 impl Shared {
     /// Reads rows; the fence was raised before. May wait for the disk.
@@ -254,17 +252,12 @@ impl Shared {
             Err(Error::Missing) => return Err(Refusal::Moved),
             Err(error) => return Err(error.into()),
         };
-        let entry = bytes.row(&self.log_keys)?;
-        let head = value.head;
-        // The index and the log must say the same of the row.
-        let same = entry.register() == register
-            && (entry.born(), entry.order()) == (head.born, head.order)
-            && decode_head(entry.head(), head.born, head.order) == Some((head, value.slot));
-        if !same {
+        let entry = bytes.row(&self.log_keys, value)?;
+        if entry.register() != register {
             return Err(FOREIGN_ROW.into());
         }
         let row = Row {
-            head,
+            head: value.head,
             files: entry.file_ids().collect(),
             tail: Bytes::copy_from_slice(entry.tail()),
         };

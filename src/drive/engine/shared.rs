@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use types::{DataId, DriveId, Epoch, Order, Slot};
 
 use super::batch::PEERS;
-use super::head::Location;
+use super::head::{Location, Value, decode_head};
 use super::health::Health;
 use super::held::Held;
 use super::keys;
@@ -200,12 +200,19 @@ pub(super) struct RowBytes {
     at: Location,
 }
 
+pub(super) const FOREIGN_ROW: Error =
+    Error::Corrupt("row in the log is not the one that the index names");
+
 impl RowBytes {
-    /// The row; its hash is checked.
-    pub(super) fn row(&self, keys: &LogKeys) -> Result<RowEntry, Error> {
+    /// The row; its hash is checked, and that it is the one of this value of the index.
+    pub(super) fn row(&self, keys: &LogKeys, value: &Value) -> Result<RowEntry, Error> {
         let sealed = SealedRow::decode(&self.bytes).filter(|row| row.row_len == self.at.row_len);
         let row = sealed.and_then(|row| row.verify(&keys.rows));
-        row.ok_or(Error::Corrupt("row has a wrong hash"))
+        let row = row.ok_or(Error::Corrupt("row has a wrong hash"))?;
+        match decode_head(row.head(), row.born(), row.order()) == Some((value.head, value.slot)) {
+            true => Ok(row),
+            false => Err(FOREIGN_ROW),
+        }
     }
 
     /// All of its bytes, given away.

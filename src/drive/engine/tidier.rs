@@ -447,11 +447,12 @@ fn collect_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
     let (mut moves, mut damaged) = (Vec::new(), Ok(()));
     let mut bytes = 0;
     while let Some((key, value)) = walk.next()? {
-        let Some(at) = head::decode_location(value).filter(|at| at.segment == id) else {
+        let Some(value) = head::decode_value(key, value).filter(|it| it.at.segment == id) else {
             continue;
         };
+        let at = value.at;
         let row = match shared.read_log(at, Part::Whole) {
-            Ok(row) => row.row(&shared.log_keys).map(drop).map(|()| row),
+            Ok(row) => row.row(&shared.log_keys, &value).map(drop).map(|()| row),
             Err(error) => Err(error),
         };
         let row = match row {
