@@ -234,6 +234,8 @@ pub struct ScanRow {
     pub head: Head,
     /// Whether the drive knows that it is on W drives.
     pub settled: bool,
+    /// Whether the drive knows that it has no more of it than the head: that part of its log is gone. Said for `Want::All` alone.
+    pub bare: bool,
 }
 
 /// One page of a scan.

@@ -262,6 +262,7 @@ impl From<&ScanRow> for wire::ScanRow {
             to: row.register.end,
             head: Some((&row.head).into()),
             settled: row.settled,
+            bare: row.bare,
         }
     }
 }
@@ -274,6 +275,7 @@ pub(crate) fn read_scan_row(row: &wire::ScanRow, names_len: usize) -> Option<Sca
         register: row.from..row.to,
         head: read_head(row.head.as_ref()?)?,
         settled: row.settled,
+        bare: row.bare,
     })
 }
 

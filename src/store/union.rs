@@ -155,6 +155,7 @@ impl Union {
             let held = cursor.page.rows.get(cursor.at..end).unwrap_or_default();
             if let Some(slot) = rows.get_mut(cursor.place) {
                 *slot = match sight {
+                    Sight::Pages(_) if held.iter().any(|row| row.bare) => Held::Unreadable,
                     Sight::Pages(_) => Held::Rows(held.iter().map(|row| row.head).collect()),
                     Sight::Blind => Held::Unreadable,
                     Sight::Gone => Held::Away,

@@ -193,17 +193,15 @@ impl LocalDrive {
         self.prove()
     }
 
-    /// Finds out whether the path still leads to this drive, which else only a write asks. A drive
-    /// that was removed or swapped is out of service from then on.
+    /// Finds out whether all of it is still there, which else only a write asks. A drive that was removed or swapped, or lost
+    /// a part of its log, is out of service from then on; one that lost directories of shard files gets them back.
     pub fn look(&self) -> Reply<()> {
-        self.read(|shared| {
-            let found = shared.root.still_itself();
-            if let Err(Error::Offline(why)) = &found {
-                shared.health.kill(why);
-            }
-            let _ = shared.measure();
-            found
-        })
+        self.read(Shared::look)
+    }
+
+    /// Whether it found files removed since this was asked last, shards or a part of its log, while its index has their heads.
+    pub fn take_lost_files(&self) -> bool {
+        self.shared.root.take_lost_files()
     }
 
     /// Whether it is out of service until it is opened anew. One that hangs is not: it may answer again.

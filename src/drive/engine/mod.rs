@@ -37,6 +37,8 @@ mod stats;
 mod tests;
 mod tidier;
 mod tree;
+#[cfg(test)]
+mod vanish_tests;
 
 pub use entry::Standing;
 pub use local::LocalDrive;

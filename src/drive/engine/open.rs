@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, Once, RwLock};
 use types::{Epoch, Order, Slot};
 
 use super::batch::{Batch, HEADER_LEN};
@@ -202,7 +202,7 @@ fn remove_strays(directory: &Path, manifest: &Manifest) -> io::Result<()> {
         .collect();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        if !listed.contains(&path) {
+        if !listed.contains(&path) && !path.is_dir() {
             fs::remove_file(path)?;
         }
     }
@@ -241,6 +241,9 @@ fn keep_readable(segments: &Segments, manifest: &Manifest, tail: &[u64]) -> io::
         if segments.find(state.id).is_none() {
             // What is live in it is counted with the tail.
             segments.open_sealed(state.id, 0, state.used, state.last)?;
+            if let Some(segment) = segments.find(state.id) {
+                segment.doubted.store(true, Ordering::Relaxed);
+            }
         }
     }
     Ok(())
@@ -448,6 +451,7 @@ impl State {
             peers: Mutex::new(*self.settled.peers()),
             doomed: Mutex::default(),
             held: Held::default(),
+            found_bare: Once::new(),
             batch: Mutex::new(()),
         }
     }

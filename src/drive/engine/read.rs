@@ -271,7 +271,26 @@ impl Shared {
 
     /// Reads a page of a scan.
     pub(super) fn read_page(&self, scan: &Scan) -> Result<ScanPage, Error> {
-        self.try_page(scan).map_err(|error| self.count(error))
+        let page = self.try_page(scan).map_err(|error| self.count(error))?;
+        if page.rows.iter().any(|row| row.bare) {
+            self.found_bare.call_once(|| {
+                let path = self.root.path().display();
+                tracing::error!(%path, "a part of the log is gone: its rows are rebuilt");
+                self.root.note_lost_files();
+            });
+        }
+        Ok(page)
+    }
+
+    /// Whether no more of a row is left than the index has. Only what lies in no sound segment is read for that.
+    fn is_bare(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
+        if self.segments.is_sound(value.at.segment) {
+            return Ok(false);
+        }
+        match self.read_row(register, value, Access::Point) {
+            Err(Refusal::Moved) => self.is_there(register, value),
+            read => Ok(matches!(read, Err(Refusal::Failed(Error::Corrupt(_))))),
+        }
     }
 
     fn try_page(&self, scan: &Scan) -> Result<ScanPage, Error> {
@@ -305,7 +324,8 @@ impl Shared {
             }
             let value =
                 decode_value(key, value).ok_or(Error::Corrupt("index entry does not parse"))?;
-            page.row(&value, &self.settled.read());
+            let bare = scan.want == Want::All && self.is_bare(register, &value)?;
+            page.row(&value, bare, &self.settled.read());
         }
     }
 
@@ -373,7 +393,7 @@ impl<'s> Page<'s> {
         self.stopped = false;
     }
 
-    fn row(&mut self, value: &Value, settled: &Settled) {
+    fn row(&mut self, value: &Value, bare: bool, settled: &Settled) {
         let is_settled = settled.covers(value.slot, value.head.order);
         if self.stopped {
             return;
@@ -387,6 +407,7 @@ impl<'s> Page<'s> {
                     register,
                     head: value.head,
                     settled: is_settled,
+                    bare,
                 });
             }
             Choice::Skip => {}

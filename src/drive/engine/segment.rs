@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom, StatxFlags};
@@ -91,6 +91,8 @@ pub(super) struct Segment {
     pub(super) used: AtomicU64,
     /// The number of its last batch.
     pub(super) last: AtomicU64,
+    /// Whether its file was found to be another or a shorter one than was written.
+    pub(super) doubted: AtomicBool,
 }
 
 impl Segment {
@@ -103,6 +105,7 @@ impl Segment {
             live: AtomicU64::new(0),
             used: AtomicU64::new(u64::from(FIRST_BATCH)),
             last: AtomicU64::new(0),
+            doubted: AtomicBool::new(false),
         }
     }
 
@@ -241,7 +244,10 @@ impl Segments {
                 Ok(name) => match parse_name(name) {
                     Some(id) => ids.push(id),
                     None if mutable => {
-                        rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?
+                        // A directory is none of ours.
+                        let removed = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
+                        removed
+                            .or_else(|errno| (errno == Errno::ISDIR).then_some(()).ok_or(errno))?;
                     }
                     None => {}
                 },
@@ -304,6 +310,7 @@ impl Segments {
         segment.live.store(live, Ordering::Relaxed);
         segment.used.store(used, Ordering::Relaxed);
         segment.last.store(last, Ordering::Relaxed);
+        segment.doubted.store(len < used, Ordering::Relaxed);
         self.insert(Arc::new(segment));
         Ok(())
     }
@@ -328,6 +335,14 @@ impl Segments {
     /// All segments in use, in order.
     pub(super) fn all(&self) -> Vec<Arc<Segment>> {
         self.in_use.read().values().cloned().collect()
+    }
+
+    /// Whether it is in use, and nothing is known against it.
+    pub(super) fn is_sound(&self, id: u64) -> bool {
+        let in_use = self.in_use.read();
+        in_use
+            .get(&id)
+            .is_some_and(|found| !found.doubted.load(Ordering::Relaxed))
     }
 
     /// Takes a segment out of use. Whoever still reads from it holds it.

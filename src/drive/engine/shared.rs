@@ -23,7 +23,7 @@ use super::stats::Counters;
 use super::tree::Tree;
 use crate::contract::{Error, Settles};
 use crate::failpoint::Failpoints;
-use crate::fault::from_io_read;
+use crate::fault::{from_io, from_io_read};
 use crate::files::{Root, ShardFiles, Space};
 use crate::index::{Access, RunSeal};
 use crate::now::read_now;
@@ -71,6 +71,8 @@ pub(super) struct Shared {
     pub(super) doomed: Mutex<BTreeSet<(DataId, u32)>>,
     /// Files that are being read.
     pub(super) held: Held,
+    /// For the first row that is seen to lie in no segment.
+    pub(super) found_bare: parking_lot::Once,
     /// Locked while files have their names that no row in the index lists yet.
     pub(super) batch: Mutex<()>,
 }
@@ -297,6 +299,37 @@ impl Shared {
             return Err(Error::Corrupt("index entry leads out of the log"));
         }
         Ok((segment, vec![0; usize::try_from(len).unwrap_or(usize::MAX)]))
+    }
+
+    /// See [`LocalDrive::look`](super::LocalDrive::look).
+    pub(super) fn look(&self) -> Result<(), Error> {
+        let found = self.root.still_itself().and_then(|()| self.has_files());
+        if let Err(Error::Offline(why)) = &found {
+            self.health.kill(why);
+        }
+        let _ = self.measure();
+        found?;
+        match self.health.is_read_only() {
+            true => Ok(()),
+            false => self.shards.keep_directories(&self.root),
+        }
+    }
+
+    /// A segment or a run without a name reads well until the next start.
+    fn has_files(&self) -> Result<(), Error> {
+        for run in &self.tree().runs {
+            // One that was merged leaves the tree before its file goes.
+            if !run.is_linked()? && self.tree().runs.iter().any(|it| Arc::ptr_eq(it, run)) {
+                return Err(Error::Offline("a part of its index was removed".into()));
+            }
+        }
+        // None is recycled while it is held here.
+        for segment in self.segments.all() {
+            if !segment.is_linked().map_err(|error| from_io(&error))? {
+                return Err(Error::Offline("a part of its log was removed".into()));
+            }
+        }
+        Ok(())
     }
 
     /// The generation of a shard file that counts.

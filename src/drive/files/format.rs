@@ -5,13 +5,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FlockOperation, IFlags};
+use rustix::fs::{AtFlags, FlockOperation};
 use rustix::io::Errno;
 use types::Geometry;
 
+use super::directories::make_directories;
 use super::entries;
 use super::identity::{self, Formatted};
-use super::inspect::{self, Found, IDENTITY_NEW, INDEX, SHARDS, TMP, TMP_FAN_OUT};
+use super::inspect::{self, Found, IDENTITY_NEW, INDEX, TMP};
 use super::note::Note;
 use super::probe;
 use crate::contract::Identity;
@@ -152,36 +153,6 @@ pub(super) fn unlock(root: &OwnedFd) {
     let _ = rustix::fs::flock(root, FlockOperation::Unlock);
 }
 
-/// Makes whatever directories of a drive are missing. Done again it changes nothing.
-pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
-    for name in [INDEX, SHARDS, TMP] {
-        entries::make_directory(root, name)?;
-    }
-    let shards = entries::open_directory(root, SHARDS)?;
-    for fan_out in 0..=u8::MAX {
-        entries::make_directory(&shards, &format!("{fan_out:02x}"))?;
-    }
-    rustix::fs::fsync(&shards)?;
-    let tmp = entries::open_directory(root, TMP)?;
-    spread(&tmp);
-    for fan_out in 0..TMP_FAN_OUT {
-        entries::make_directory(&tmp, &format!("{fan_out:x}"))?;
-    }
-    rustix::fs::fsync(&tmp)?;
-    rustix::fs::fsync(root)
-}
-
-/// Asks ext4 to put the directories that will be made in this one far from each other, as XFS
-/// does by itself. The files of a directory lie near it; if all were made in one place, each
-/// would search the same inode bitmap, and without a journal ext4 walks there past every inode
-/// that was freed in the last minute: a quarter of all CPU time under load.
-fn spread(directory: &OwnedFd) {
-    // Other file systems have no such flag, and none is needed to be right.
-    if let Ok(flags) = rustix::fs::ioctl_getflags(directory) {
-        let _ = rustix::fs::ioctl_setflags(directory, flags | IFlags::TOPDIR);
-    }
-}
-
 fn populate(root: &OwnedFd, formatted: &Formatted) -> Result<(), Errno> {
     make_directories(root)?;
     write_identity(root, formatted)
@@ -250,7 +221,7 @@ mod tests {
 
     use super::*;
     use crate::files::identity::tests::{format_at, sample};
-    use crate::files::inspect::inspect;
+    use crate::files::inspect::{SHARDS, inspect};
     use crate::files::scratch::Scratch;
 
     type Change = fn(&Path);

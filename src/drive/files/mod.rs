@@ -3,6 +3,7 @@
 //! Knows names, bytes and syncs; nothing of rows, registers' meaning, or erasure codes.
 
 mod aligned;
+mod directories;
 mod entries;
 mod format;
 mod frames;

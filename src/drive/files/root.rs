@@ -3,10 +3,12 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
+use super::directories::{has_shards, make_directories};
 use super::entries;
 use super::format;
 use super::identity::{self, Formatted};
@@ -43,6 +45,7 @@ pub(crate) struct Root {
     access: Access,
     device: u64,
     inode: u64,
+    lost_files: AtomicBool,
 }
 
 impl Root {
@@ -74,11 +77,10 @@ impl Root {
             access,
             device,
             inode,
+            lost_files: AtomicBool::new(false),
         };
         if access == Access::Writable {
-            // A fan-out directory that somebody removed comes back empty: what it held is
-            // missing shards, which other drives make good.
-            format::make_directories(&root.held.root).map_err(from_errno)?;
+            root.make_directories().map_err(from_errno)?;
             let again = format::keep_identity(&root.held.root, &root.formatted);
             if again.map_err(from_errno)? {
                 tracing::error!(path = %path.display(), "sarsen.json was damaged: written again from its copy");
@@ -87,6 +89,27 @@ impl Root {
             }
         }
         Ok(root)
+    }
+
+    /// A directory that somebody removed comes back empty: what it held is missing shards, which other drives make good.
+    pub(super) fn make_directories(&self) -> Result<(), Errno> {
+        let had_shards = has_shards(&self.held.root)?;
+        make_directories(&self.held.root)?;
+        if !had_shards {
+            tracing::error!(path = %self.path.display(), "directories of shard files were removed: what they held is rebuilt");
+            self.note_lost_files();
+        }
+        Ok(())
+    }
+
+    /// Notes that files are gone which rows may refer to.
+    pub(crate) fn note_lost_files(&self) {
+        self.lost_files.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that was noted since this was asked last.
+    pub(crate) fn take_lost_files(&self) -> bool {
+        self.lost_files.swap(false, Ordering::Relaxed)
     }
 
     /// The path it was opened at.
@@ -257,8 +280,11 @@ mod tests {
     fn a_removed_fan_out_directory_comes_back() {
         let scratch = formatted();
         fs::remove_dir(scratch.path().join("shards/7f")).unwrap();
-        Root::open(scratch.path(), &sample().identity).unwrap();
-        assert!(scratch.path().join("shards/7f").is_dir());
+        for lost in [true, false] {
+            let root = Root::open(scratch.path(), &sample().identity).unwrap();
+            assert!(scratch.path().join("shards/7f").is_dir());
+            assert_eq!(root.take_lost_files(), lost);
+        }
     }
 
     /// Fails if there is no copy, or if it is not used, or not made good itself.

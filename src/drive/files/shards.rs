@@ -1,24 +1,24 @@
 //! The shard files of a drive: staged in `tmp/`, published under `shards/`, read, removed.
 
 use std::collections::HashMap;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use types::DataId;
 
 use super::aligned::{self, AlignedBuffer};
+use super::directories::Directories;
 use super::entries;
 use super::frames::FrameBuffers;
 use super::header::{HEADER_LEN, Header};
-use super::inspect::{SHARDS, TMP, TMP_FAN_OUT};
 use super::open_files::{FileName, OpenFile, OpenFiles};
-use super::root::{Access, Root};
+use super::root::Root;
 use super::staging::{StageFile, TmpFile};
 use crate::contract::{Error, Identity, Staged};
 use crate::failpoint::Failpoints;
@@ -38,9 +38,7 @@ pub(crate) struct ShardFiles {
     identity: Identity,
     // Hides the registers in headers.
     key: Key,
-    shards: OwnedFd,
-    // Empty on a drive that takes no writes.
-    tmp: Vec<Arc<OwnedFd>>,
+    directories: RwLock<Directories>,
     open_files: OpenFiles,
     buffers: FrameBuffers,
     sync_failed: AtomicBool,
@@ -66,16 +64,12 @@ pub(crate) struct Published {
 impl ShardFiles {
     /// The shard files of an open drive. What was staged and never committed before is removed.
     pub(crate) fn open(root: &Root, keys: &Keys) -> Result<Self, Error> {
-        let shards = entries::open_directory(root.directory(), SHARDS).map_err(from_errno)?;
-        let tmp = match root.access() {
-            Access::Writable => empty_tmp(root).map_err(from_errno)?,
-            Access::ReadOnly => Vec::new(),
-        };
+        let directories = Directories::open(root).map_err(from_errno)?;
+        directories.empty_tmp().map_err(from_errno)?;
         Ok(Self {
             identity: root.formatted().identity.clone(),
             key: keys.of("sarsen shard file register v2"),
-            shards,
-            tmp,
+            directories: RwLock::new(directories),
             open_files: OpenFiles::new(OPEN_FILES_MAX, OPEN_AGE_MAX),
             buffers: FrameBuffers::default(),
             sync_failed: AtomicBool::new(false),
@@ -89,14 +83,23 @@ impl ShardFiles {
         Self { failpoints, ..self }
     }
 
+    /// Makes directories again that somebody removed while the drive was open.
+    pub(crate) fn keep_directories(&self, root: &Root) -> Result<(), Error> {
+        if self.directories.read().are_there().map_err(from_errno)? {
+            return Ok(());
+        }
+        // No file gets its name in one that is not durable yet.
+        let mut directories = self.directories.write();
+        root.make_directories().map_err(from_errno)?;
+        *directories = Directories::open(root).map_err(from_errno)?;
+        Ok(())
+    }
+
     /// Begins a file for `data`. Invisible, and gone after a crash.
     pub(crate) fn create(&self, data: DataId, register: &Register) -> Result<StageFile, Error> {
         self.with_descriptors(|| {
-            let [.., last] = data.to_bytes();
-            let tmp = self.tmp.get(usize::from(last % TMP_FAN_OUT));
-            let tmp = tmp.ok_or(Errno::ROFS)?;
             StageFile::create(
-                tmp,
+                self.directories.read().tmp_of(data)?,
                 &self.identity,
                 data,
                 self.key.hide(register.as_bytes()),
@@ -379,23 +382,8 @@ impl ShardFiles {
     }
 
     fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
-        entries::open_directory(self.shards.as_fd(), &format!("{fan_out:02x}"))
+        self.directories.read().open_fan_out(fan_out)
     }
-}
-
-/// Opens the directories of `tmp/` and removes what is in them.
-fn empty_tmp(root: &Root) -> Result<Vec<Arc<OwnedFd>>, Errno> {
-    let tmp = entries::open_directory(root.directory(), TMP)?;
-    (0..TMP_FAN_OUT)
-        .map(|fan_out| {
-            let directory = entries::open_directory(&tmp, &format!("{fan_out:x}"))?;
-            for name in entries::names(&directory)? {
-                // A directory there is none of ours: it is ignored, as every stray is.
-                let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
-            }
-            Ok(Arc::new(directory))
-        })
-        .collect()
 }
 
 /// Where in a file these bytes of its frames begin, if it has them.

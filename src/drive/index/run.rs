@@ -16,7 +16,7 @@ use super::meta::RunMeta;
 use super::seal::{HASH_LEN, RegisterHash, RunId, RunKey, RunSeal, Section};
 use super::varint;
 use crate::contract::Error;
-use crate::fault::{UNREADABLE, from_io, from_io_read};
+use crate::fault::{UNREADABLE, from_errno, from_io, from_io_read};
 use crate::now::read_now;
 
 const MAGIC: [u8; 8] = *b"sarsenr1";
@@ -192,6 +192,12 @@ pub(crate) enum Access {
 }
 
 impl Run {
+    /// Whether its file still has a name.
+    pub(crate) fn is_linked(&self) -> Result<bool, Error> {
+        let stat = rustix::fs::fstat(&self.file).map_err(from_errno)?;
+        Ok(stat.st_nlink > 0)
+    }
+
     /// Opens the run that `meta` speaks of; any other, or a damaged one, is [`Error::Corrupt`].
     /// Blocks are verified when they are read, everything else now.
     pub(crate) fn open(

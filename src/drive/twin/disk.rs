@@ -175,6 +175,7 @@ impl Disk {
                 register: name.clone(),
                 head: stored.row.head,
                 settled: self.settled(stored.slot, stored),
+                bare: false,
             }));
             let group = scan
                 .delimiter
