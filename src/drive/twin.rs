@@ -212,6 +212,11 @@ impl Twin {
     pub fn flip_shard(&self, data: DataId, at: usize) -> bool {
         self.state.lock().disk.flip_shard(data, at)
     }
+
+    /// Removes a shard file and leaves its row; `false` if there is none.
+    pub fn lose_shard(&self, data: DataId) -> bool {
+        self.state.lock().disk.lose_shard(data)
+    }
 }
 
 impl Twin {

@@ -58,6 +58,8 @@ pub(crate) enum Request {
     KeySetup,
     /// Whether this node could read and write without that one.
     Spare(u64),
+    /// To look for all shard files of its slots in this pool's set.
+    Files(u16, u16),
 }
 
 /// Why a node did not do what it was asked.
@@ -205,6 +207,10 @@ impl Clerk {
             Request::Race(leg) => speed::run(&self.node, leg).await,
             Request::KeySetup => Ok(self.node.keyring.source().setup().into_bytes()),
             Request::Spare(node) => json(&self.node.can_spare(NodeId::new(node))),
+            Request::Files(pool, set) => {
+                self.node.store.look_for_files(pool, set);
+                Ok(Vec::new())
+            }
             Request::State => json(&self.node.state()),
             Request::Busy => json(&self.node.busy()),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, LocalDrive, Standing};
+use drive::{Drive, Identity, LocalDrive, Standing};
 use futures_util::future::join_all;
 use ledger::{Command, Ledger};
 use members::DriveFact;
@@ -16,6 +16,7 @@ use upkeep::UpkeepStats;
 use crate::colleagues::Colleagues;
 use crate::form::{Formed, seat_among};
 use crate::intent::{joining, seat_of};
+use crate::operator::Request;
 use crate::this_node::all_drives;
 
 /// How often drives are looked at, and the log says how far a rebuild is.
@@ -50,6 +51,7 @@ pub(crate) async fn watch(
             }
             _ = ticks.tick() => {
                 join_all(formed.local().iter().map(|drive| drive.look())).await;
+                report_lost_files(&formed, &store, colleagues.as_ref()).await;
                 let_vote(&formed, &ledger, &store).await;
                 say(&formed, &store, &stats, colleagues.as_ref());
                 if std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs
@@ -58,6 +60,19 @@ pub(crate) async fn watch(
                     tracing::warn!(%error, "the ledger's copies were not scrubbed");
                 }
             }
+        }
+    }
+}
+
+/// Has all nodes look for the files that a drive of this one lost. One that does not hear it has its recount's sample.
+async fn report_lost_files(formed: &Formed, store: &Store, colleagues: Option<&Colleagues>) {
+    let bereft = formed.local().into_iter();
+    let bereft = bereft.filter(|drive| drive.take_lost_files());
+    let bereft: Vec<Identity> = bereft.map(|drive| drive.identity()).collect();
+    for Identity { pool, set, .. } in bereft {
+        store.look_for_files(pool, set);
+        if let Some(colleagues) = colleagues {
+            colleagues.ask_all(&Request::Files(pool, set)).await;
         }
     }
 }

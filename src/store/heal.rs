@@ -7,6 +7,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drive::{Discard, Fence, Register, Rows, RowsRequest, Space, Want};
@@ -99,6 +100,8 @@ pub(crate) struct Patient<'a> {
     pub(crate) whose: Whose,
     depth: Depth,
     pub(crate) aim: Aim,
+    /// Whether a drive had one of its rows, and no file for it.
+    lacked_file: AtomicBool,
 }
 
 /// Looks at all of a register on all drives, writes again what some drive lacks, takes away what
@@ -114,22 +117,27 @@ pub(crate) async fn heal(
         register: Arc::clone(register),
         slot,
     };
-    let depth = match set.unhealed.contains(register.as_bytes()) {
-        true => Depth::Shards,
-        false => depth,
-    };
+    let is_known = set.unhealed.contains(register.as_bytes());
+    let depth = if is_known { Depth::Shards } else { depth };
     let patient = Patient {
         set,
         whose,
         depth,
         aim,
+        lacked_file: AtomicBool::new(false),
     };
     let began = Instant::now();
     let healed = patient.treat().await;
-    if depth == Depth::Shards {
+    let is_lost = healed.as_ref().is_ok_and(|healed| healed.lost > 0);
+    let lacked_file = patient.lacked_file.into_inner();
+    if lacked_file && !is_known {
+        // It may not be the only one.
+        set.look_for_files();
+    }
+    if depth == Depth::Shards || is_lost || lacked_file {
         remember(set, register, &healed);
     }
-    if healed.as_ref().is_ok_and(|healed| healed.lost > 0) {
+    if is_lost {
         set.counters.lost();
         tracing::error!(?register, "something is lost: too few good shards are left");
     }
@@ -141,7 +149,7 @@ pub(crate) async fn heal(
     healed
 }
 
-/// Sees to it that no recount passes by what a look at all shards left undone.
+/// Sees to it that no recount passes by what is left undone though its rows agree.
 fn remember(set: &ErasureSet, register: &Register, healed: &Result<Healed, Error>) {
     match healed {
         Ok(healed) if healed.clean => set.unhealed.remove(register),
@@ -494,13 +502,33 @@ impl Patient<'_> {
         let row = find_row(self.set, &self.whose.register, self.whose.slot, head).await?;
         let extent = extent_of(&row)?;
         if extent.placed == Placed::File {
-            return Ok(self.file_shards(&extent, asked).await);
+            let shards = self.file_shards(&extent, asked).await;
+            self.note_lacking_files(head, &extent, asked, &shards).await;
+            return Ok(shards);
         }
         let state = |place: usize| match asked.ballot.answered().contains(place) {
             true => self.inline_shard(&extent, head, asked, place),
             false => Shard::Unknown,
         };
         Ok((0..self.set.len()).map(state).collect())
+    }
+
+    /// Tells files that are gone under their rows from those with a flipped bit, which comes alone.
+    async fn note_lacking_files(&self, head: &Head, of: &Extent, asked: &Asked, shards: &[Shard]) {
+        let has_row = |place| {
+            asked
+                .ballot
+                .rows_of(place)
+                .iter()
+                .any(|row| row.head == *head)
+        };
+        for (place, shard) in shards.iter().enumerate() {
+            if *shard == Shard::Bad && has_row(place) {
+                let files = self.set.shards(&self.whose.register, self.whose.slot, of);
+                let is_gone = files.present(place).await == Shard::Bad;
+                self.lacked_file.fetch_or(is_gone, Ordering::Relaxed);
+            }
+        }
     }
 
     /// The state of the shard files of an extent, by place.

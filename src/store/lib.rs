@@ -44,6 +44,7 @@ mod put;
 mod relocate;
 mod reshape;
 mod rewrite;
+mod sample;
 mod scan;
 mod seats;
 mod set;

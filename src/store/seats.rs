@@ -96,6 +96,14 @@ impl Store {
         known.map(|(_, position)| position).max().unwrap_or(0)
     }
 
+    /// A drive of a pool's set lost shard files and kept its rows: a recount is to look for them all.
+    pub fn look_for_files(&self, pool: u16, set: u16) {
+        let set = self.pools.set_at(pool, set);
+        if let Some(set) = set.and_then(|set| self.sets.get(set)) {
+            set.look_for_files();
+        }
+    }
+
     /// A drive sits again in a seat that was empty. What it missed is to be counted.
     pub fn returned(&self, set: usize, place: usize) {
         if let Some(set) = self.sets.get(set) {

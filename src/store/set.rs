@@ -26,6 +26,7 @@ use crate::holder::{FENCED, Holder, Lease};
 use crate::holders::Holders;
 use crate::laggards::Laggards;
 use crate::md5::Md5Lanes;
+use crate::sample::Search;
 use crate::shards::state_of;
 use crate::slots::Slots;
 use crate::terms::Terms;
@@ -70,6 +71,7 @@ pub(crate) struct ErasureSet {
     pub(crate) hints: Hints,
     pub(crate) fragile: Fragile,
     pub(crate) unhealed: Unhealed,
+    pub(crate) search: Search,
     pub(crate) laggards: Laggards,
     /// For heals that write shard files again, and for those that verify them: neither waits for the other.
     pub(crate) mending: Room,
@@ -149,6 +151,7 @@ impl ErasureSet {
             hints: Hints::default(),
             fragile: Fragile::default(),
             unhealed: Unhealed::default(),
+            search: Search::default(),
             laggards: Laggards::new(config.drives.len()),
             mending: Room::new(),
             verifying: Room::new(),
@@ -171,6 +174,12 @@ impl ErasureSet {
         };
         set.remember_peers();
         set
+    }
+
+    /// Asks for a recount that looks for every shard file, and not for a sample.
+    pub(crate) fn look_for_files(&self) {
+        self.search.ask();
+        self.hints.give_up();
     }
 
     /// How many drives the set has.

@@ -1,8 +1,8 @@
 //! A walk over everything that is stored: recount and scrub.
 //!
 //! A recount looks at the rows of every register on all drives. Where all hold the same, nothing
-//! is asked further; everything else is healed. When all drives were heard to the end, drives
-//! are told from which epoch on there is anything to settle: what is older is whole everywhere.
+//! is asked further, but for a [`Sample`] of files; everything else is healed. When all drives were heard to the
+//! end, drives are told from which epoch on there is anything to settle: what is older is whole everywhere.
 //!
 //! All that is said of the slots that this process holds. Registers of others are passed by: their
 //! holders walk, too.
@@ -20,10 +20,11 @@ use crate::findings::{Findings, Share};
 use crate::heal::{Aim, Depth, Healed, heal};
 use crate::holder::Lease;
 use crate::place::home;
+use crate::sample::Sample;
 use crate::seats::raise_all;
 use crate::set::{ErasureSet, Voice};
 use crate::slots::Slots;
-use crate::union::{Group, Union};
+use crate::union::{Group, Held, Union};
 
 /// Registers that are looked at in one step while all drives agree.
 const AGREED_MAX: usize = 512;
@@ -108,7 +109,25 @@ struct Stage {
     lacking: Places,
     /// Slots with registers that are not clean.
     unclean: HashSet<Slot>,
+    /// The files that are looked for, unless all are.
+    sample: Option<Sample>,
     from_start: bool,
+}
+
+impl Stage {
+    /// Whether to look for the files of a register, though its rows agree.
+    fn wants_files(&mut self, set: &ErasureSet, group: &Group) -> bool {
+        if !group.heads().any(|head| head.placed == Placed::File) {
+            return false;
+        }
+        match &mut self.sample {
+            Some(sample) if !set.search.is_asked() => {
+                // Nothing is called healed while a drive is away.
+                !group.rows.contains(&Held::Away) && sample.takes_next()
+            }
+            _ => true,
+        }
+    }
 }
 
 impl Walk {
@@ -194,7 +213,7 @@ impl Walk {
                 continue;
             }
             self.census.registers += 1;
-            if self.suspicious(&set, &group, slot) {
+            if self.suspicious(&set, &group, slot) || stage.wants_files(&set, &group) {
                 suspects.push(home);
             }
             if suspects.len() == HEALED_MAX {
@@ -241,12 +260,14 @@ impl Walk {
             Depth::Rows => raise_all(set, set.holder.leases()).await,
             Depth::Shards => Vec::new(),
         };
+        let all = self.depth == Depth::Shards || set.search.begin(set.away() == 0);
         Stage {
             union: Union::new(set, begin),
             leases,
             membership,
             lacking: Places::NONE,
             unclean: HashSet::new(),
+            sample: (!all).then(Sample::default),
             from_start,
         }
     }
@@ -261,6 +282,10 @@ impl Walk {
             let slots = stage.leases.iter().filter(same);
             let slots = slots.map(|(lease, _)| lease.fence.slot).collect();
             self.note_sound(set, stage, slots);
+            let kept = !stage.leases.is_empty() && stage.leases.iter().all(|held| same(&held));
+            if stage.sample.is_none() && !(whole && kept) {
+                set.search.put_off();
+            }
         }
         if !whole || self.depth != Depth::Rows {
             return;

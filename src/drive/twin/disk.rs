@@ -382,6 +382,11 @@ impl Disk {
             .is_some_and(|bytes| flip(bytes, at))
     }
 
+    /// Removes a shard file; `false` if there is none.
+    pub(super) fn lose_shard(&mut self, data: DataId) -> bool {
+        self.files.remove(&data).is_some()
+    }
+
     fn raise(&mut self, fence: Fence) -> Result<(), Error> {
         let stored = self.fences.entry(fence.slot).or_default();
         if fence.epoch < *stored {

@@ -31,4 +31,5 @@ mod turned_back;
 mod upload_crashes;
 mod upload_lists;
 mod uploads;
+mod vanished;
 mod versions;

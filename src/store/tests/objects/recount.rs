@@ -224,7 +224,9 @@ async fn what_a_scrub_could_not_repair_the_next_recount_does() {
     assert_eq!(walk(&store, Depth::Shards).await.repaired, 0);
     rig.twins[3].mend(Fault::Offline);
     assert_eq!(walk(&store, Depth::Rows).await.repaired, 2);
-    assert_eq!(walk(&store, Depth::Rows).await.examined, 0);
+    // Its shards are read no more.
+    assert!(rig.twins[0].flip_shard(data, 40));
+    assert!(walk(&store, Depth::Rows).await.is_healed());
 }
 
 /// Fails if a drive gets the row of an object whose part cannot be brought yet: it would vote, and

@@ -1,0 +1,86 @@
+//! What is lost while the rows of all drives agree.
+
+use std::sync::Arc;
+
+use drive::{Fault, Twin};
+use store::{Depth, Store};
+
+use crate::recount::walk;
+use crate::rig::{Rig, calm, content, get, identity, put};
+
+/// More objects in files than a sample takes.
+async fn with_many_files(rig: &Rig) -> Arc<Store> {
+    let store = rig.store(1);
+    for number in 0..300 {
+        put(&store, &format!("{number:03}"), &content(200 << 10, 1)).await;
+    }
+    calm().await;
+    assert!(walk(&store, Depth::Rows).await.is_healed());
+    store
+}
+
+async fn lose(store: &Store, twins: &[Twin], number: usize) {
+    let (.., data) = identity(store, &format!("{number:03}")).await;
+    assert!(twins.iter().all(|twin| twin.lose_shard(data)));
+}
+
+/// The 129th is not in the sample, and is passed by before any is found missing.
+#[tokio::test(start_paused = true)]
+async fn files_that_vanished_are_all_found_once_one_is() {
+    let rig = Rig::new(2, 2);
+    let store = with_many_files(&rig).await;
+    let sampled = walk(&store, Depth::Rows).await.examined;
+    assert!(sampled < 250, "{sampled}");
+    for number in [128].into_iter().chain(200..300) {
+        lose(&store, &rig.twins[1..2], number).await;
+    }
+    for _ in 0..2 {
+        assert!(walk(&store, Depth::Rows).await.repaired > 0);
+    }
+    assert!(walk(&store, Depth::Rows).await.is_healed());
+    assert_eq!(rig.twins[1].files().len(), 300);
+    assert_eq!(walk(&store, Depth::Rows).await.examined, sampled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_that_missed_a_drive_is_done_again_when_that_is_back() {
+    let rig = Rig::new(2, 2);
+    let store = with_many_files(&rig).await;
+    lose(&store, &rig.twins[1..2], 128).await;
+    store.look_for_files(0, 0);
+    rig.twins[1].fail(Fault::Offline);
+    for examined in [300, 0] {
+        assert_eq!(walk(&store, Depth::Rows).await.examined, examined);
+    }
+    rig.twins[1].mend(Fault::Offline);
+    assert_eq!(walk(&store, Depth::Rows).await.repaired, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_a_read_misses_brings_a_recount() {
+    let rig = Rig::new(2, 2);
+    let store = with_many_files(&rig).await;
+    for number in 0..20 {
+        lose(&store, &rig.twins[1..2], number).await;
+    }
+    assert!(!store.take_recount_due());
+    for number in 0..20 {
+        get(&store, &format!("{number:03}")).await.unwrap();
+    }
+    calm().await;
+    assert!(store.heal_next().await.unwrap().unwrap().clean);
+    assert!(store.take_recount_due());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_lost_its_files_stays_known_without_a_look_for_all() {
+    let rig = Rig::new(2, 2);
+    let store = with_many_files(&rig).await;
+    lose(&store, &rig.twins[..1], 0).await;
+    lose(&store, &rig.twins[1..], 128).await;
+    for _ in 0..2 {
+        assert_eq!(walk(&store, Depth::Rows).await.lost, 1);
+    }
+    let later = walk(&store, Depth::Rows).await;
+    assert!(later.lost == 1 && later.examined < 250, "{later:?}");
+}
