@@ -78,12 +78,14 @@ pub(crate) async fn run(
     sound: watch::Sender<Vec<Seat>>,
 ) {
     let mut need = Need::new(Instant::now(), store.away());
+    let mut kept = store.recall_unhealed().await;
     loop {
         let lost_hints = store.take_recount_due();
         if need.look(Instant::now(), store.away(), lost_hints) {
             stats.say_healed(false);
             let (census, drives) = recount(&store, &paces, &stats, &*around).await;
             sound.send_replace(drives);
+            store.keep_unhealed(&mut kept).await;
             need.counted(
                 Instant::now(),
                 &census,

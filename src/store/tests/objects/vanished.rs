@@ -6,7 +6,7 @@ use drive::{Fault, Twin};
 use store::{Depth, Store};
 
 use crate::recount::walk;
-use crate::rig::{Rig, calm, content, get, identity, put};
+use crate::rig::{Rig, calm, content, delete, flip, get, identity, put};
 
 /// More objects in files than a sample takes.
 async fn with_many_files(rig: &Rig) -> Arc<Store> {
@@ -83,4 +83,28 @@ async fn an_object_that_lost_its_files_stays_known_without_a_look_for_all() {
     }
     let later = walk(&store, Depth::Rows).await;
     assert!(later.lost == 1 && later.examined < 250, "{later:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_known_after_a_restart_until_the_object_is_deleted() {
+    let rig = Rig::new(2, 2);
+    let store = rig.store(1);
+    put(&store, "k", &content(200 << 10, 1)).await;
+    let version = identity(&store, "k").await;
+    assert!(
+        rig.twins[1..]
+            .iter()
+            .all(|twin| flip(twin, "k", version, 40))
+    );
+    assert_eq!(walk(&store, Depth::Shards).await.lost, 1);
+    store.keep_unhealed(&mut Vec::new()).await;
+    drop(store);
+    let store = rig.store(2);
+    let mut kept = store.recall_unhealed().await;
+    assert_eq!(walk(&store, Depth::Rows).await.lost, 1);
+    delete(&store, "k").await.unwrap();
+    calm().await;
+    assert!(walk(&store, Depth::Rows).await.is_healed());
+    store.keep_unhealed(&mut kept).await;
+    assert!(store.recall_unhealed().await.is_empty());
 }
