@@ -190,6 +190,9 @@ async fn heal(
     Ok(())
 }
 
+/// What is said of a key with a version that cannot be rebuilt.
+const LOST: &str = "a version is lost: too few good shards are left";
+
 fn told(bucket: &str, (key, head, healed): Treated) -> HealedKey {
     let geometry = head.geometry;
     let whole = |lacking: usize| geometry.drives() - lacking.min(geometry.drives());
@@ -198,8 +201,10 @@ fn told(bucket: &str, (key, head, healed): Treated) -> HealedKey {
         key: key.as_str().to_owned(),
         size: head.size,
         shards: (geometry.data(), geometry.parity()),
-        whole: healed
-            .map(|healed| (whole(healed.lacked.len()), whole(healed.lacking.len())))
-            .map_err(|error| error.to_string()),
+        whole: match healed {
+            Ok(healed) if healed.lost > 0 => Err(LOST.to_owned()),
+            Ok(healed) => Ok((whole(healed.lacked.len()), whole(healed.lacking.len()))),
+            Err(error) => Err(error.to_string()),
+        },
     }
 }
