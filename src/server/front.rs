@@ -167,6 +167,8 @@ mod tests {
                 local: 2,
                 healing: 0,
                 local_healing: 0,
+                read_only: 0,
+                local_read_only: 0,
             };
             HealthView {
                 phase: Phase::Serving,

@@ -65,6 +65,10 @@ pub(crate) struct SetHealth {
     pub(crate) healing: usize,
     /// Those of them that are this node's.
     pub(crate) local_healing: usize,
+    /// Drives that answer and take no writes, not even deletions.
+    pub(crate) read_only: usize,
+    /// Those of them that are this node's.
+    pub(crate) local_read_only: usize,
 }
 
 impl SetHealth {
@@ -87,8 +91,8 @@ impl SetHealth {
     /// Whether the set can be written. A drive that is being rebuilt takes a write, but has no say
     /// in what was there before.
     pub(crate) fn is_writable(&self) -> bool {
-        self.online >= self.write_quorum(self.online)
-            && self.voting() >= self.geometry.read_quorum()
+        let takers = self.online.saturating_sub(self.read_only);
+        takers >= self.write_quorum(takers) && self.voting() >= self.geometry.read_quorum()
     }
 
     /// Whether requests are worth sending: what is new, or rebuilt already, is served.
@@ -97,10 +101,11 @@ impl SetHealth {
     }
 
     /// Whether the set could be read and written without this node.
-    fn can_spare_node(&self) -> bool {
+    fn serves_without_node(&self) -> bool {
         let rest = Self {
             online: self.online.saturating_sub(self.local),
             healing: self.healing.saturating_sub(self.local_healing),
+            read_only: self.read_only.saturating_sub(self.local_read_only),
             ..*self
         };
         rest.is_readable() && rest.is_writable()
@@ -123,9 +128,17 @@ pub(crate) struct HealthView {
 }
 
 impl HealthView {
-    /// Whether all could be read and written without the node whose drives count as local.
+    /// Whether enough drives would be left without the node whose drives count as local. Those that are read-only count: they
+    /// may be of nodes that stop, which must not wait for each other.
     pub(crate) fn can_spare_node(&self) -> bool {
-        self.sets.iter().all(SetHealth::can_spare_node)
+        let enough = |set: &SetHealth| {
+            SetHealth {
+                read_only: 0,
+                ..*set
+            }
+            .serves_without_node()
+        };
+        self.sets.iter().all(enough)
     }
 }
 
@@ -163,7 +176,9 @@ pub(crate) fn answer(probe: Probe, view: &HealthView) -> Answer {
             answer
         }
         Probe::Write => with_write_headers(plain(all(SetHealth::is_writable), 503), view),
-        Probe::Maintenance => with_write_headers(plain(view.can_spare_node(), 412), view),
+        Probe::Maintenance => {
+            with_write_headers(plain(all(SetHealth::serves_without_node), 412), view)
+        }
     }
 }
 
@@ -209,6 +224,8 @@ mod tests {
             local,
             healing: 0,
             local_healing: 0,
+            read_only: 0,
+            local_read_only: 0,
         }
     }
 
@@ -309,6 +326,21 @@ mod tests {
         for (path, query, expected) in table {
             assert_eq!(Probe::parse(path, query), expected, "{path}?{query:?}");
         }
+    }
+
+    #[test]
+    fn drives_that_are_read_only_count_for_no_write() {
+        let of = |read_only, local_read_only| {
+            let set = SetHealth {
+                read_only,
+                local_read_only,
+                ..set(2, 2, 4, 1)
+            };
+            statuses(&view(Phase::Serving, vec![set]))
+        };
+        assert_eq!(of(1, 0), [200, 200, 200, 412, 200], "another node's");
+        assert_eq!(of(1, 1), [200, 200, 200, 200, 200], "this node's");
+        assert_eq!(of(2, 1), [200, 200, 503, 412, 200]);
     }
 
     #[test]

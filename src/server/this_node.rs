@@ -272,6 +272,8 @@ impl ThisNode {
                 local: count(&own),
                 healing: count(&|seat| seat.status() == Status::Joining),
                 local_healing: count(&|seat| own(seat) && seat.status() == Status::Joining),
+                read_only: count(&|seat| seat.status() == Status::ReadOnly),
+                local_read_only: count(&|seat| own(seat) && seat.status() == Status::ReadOnly),
             }
         };
         let used = self.formed.sets.iter();

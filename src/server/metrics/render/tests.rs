@@ -26,6 +26,8 @@ fn facts() -> Facts {
         local: 1,
         healing: 0,
         local_healing: 0,
+        read_only: 0,
+        local_read_only: 0,
     };
     Facts {
         server: "127.0.0.1:9000".to_owned(),
