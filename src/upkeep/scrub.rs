@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use store::{Census, Depth, Store};
 use tokio::time::{Instant, sleep};
+use types::Slot;
 
 use crate::pace::{Pace, Paces, pause};
 use crate::stats::UpkeepStats;
@@ -16,7 +17,7 @@ const KEEP_EVERY: Duration = Duration::from_secs(60);
 
 /// Between two scrubs at least.
 const REST_MIN: Duration = Duration::from_secs(1);
-/// How long it waits for a drive that is away, whose shards it would pass by. Longer than a node takes to start again.
+/// How long it waits for a drive that is away, whose shards it would pass by, or for slots. Longer than a node takes to start again.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
 /// How far the scrub is: `seconds since 1970 of the last end (8, little endian) ‖ position`.
@@ -63,6 +64,7 @@ pub(crate) async fn run(store: Arc<Store>, mut paces: Paces, stats: Arc<UpkeepSt
 }
 
 async fn scrub(store: &Store, paces: &Paces, stats: &UpkeepStats, progress: &mut Progress) {
+    wait_for_slots(store, paces.now()).await;
     let mut walk = store.walk(Depth::Shards, Some(&progress.position));
     let mut before = Census::default();
     let mut kept = Instant::now();
@@ -90,6 +92,15 @@ async fn scrub(store: &Store, paces: &Paces, stats: &UpkeepStats, progress: &mut
         ended: now(),
         position: Vec::new(),
     };
+}
+
+/// A node that returns gets its slots back after some seconds, in which it would pass by all that is there.
+async fn wait_for_slots(store: &Store, pace: Pace) {
+    let deadline = Instant::now() + PATIENCE;
+    let holds_any = || (0..Slot::COUNT).any(|slot| store.holds(Slot::new(slot)));
+    while !holds_any() && Instant::now() < deadline {
+        sleep(pace.look_every).await;
+    }
 }
 
 /// Waits while more drives are away than were `missed` before, and says how many are then. It gives up in the end: what
