@@ -62,6 +62,7 @@ import tamper_checks  # noqa: E402,F401
 import theft_checks  # noqa: E402,F401
 import tls_checks  # noqa: E402,F401
 import tool_checks  # noqa: E402,F401
+import vanish_checks  # noqa: E402,F401
 import version_checks  # noqa: E402,F401
 import watch_checks  # noqa: E402,F401
 if os.geteuid() == 0:

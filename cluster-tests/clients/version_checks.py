@@ -1,9 +1,14 @@
 """Versions through boto3 and by hand: ids, null versions, delete markers, and lists of them."""
 
+import base64
+import contextlib
+import hashlib
+import http.client
+import time
 import xml.etree.ElementTree as ElementTree
 from urllib.parse import quote, unquote_plus
 
-from harness import KIB, body, check, equal, refused
+from harness import KIB, body, check, equal, refused, sign
 
 NULL = "null"
 
@@ -277,3 +282,32 @@ def lists_of_versions_agree_with_a_model(server):
     s3.delete_object(Bucket=bucket, Key=key, VersionId=last)
     rest = history(s3, bucket, Prefix=key, KeyMarker=key, VersionIdMarker=last)
     equal([entry[1] for entry in rest if entry[0] == key], older[::-1], "behind a version that is gone")
+
+
+@check
+def requests_that_began_before_versioning_was_enabled_keep_what_is_history_by_their_end(server):
+    s3 = server.client()
+    bucket, keys = server.bucket(s3), ("replaced", "deleted", "matched")
+    for key in keys:
+        put(s3, bucket, key, b"null")
+    removal = b"<Delete><Object><Key>deleted</Key></Object></Delete>"
+    requests = [("PUT", f"/{bucket}/replaced", "", {}, b"slow"),
+                ("POST", f"/{bucket}", "delete=", {"content-md5": base64.b64encode(hashlib.md5(removal).digest()).decode()}, removal),
+                ("PUT", f"/{bucket}/matched", "", {"if-match": f'"{hashlib.md5(b"null").hexdigest()}"'}, b"slow"),
+                ("PUT", f"/{bucket}/fresh", "", {"if-none-match": "*"}, b"slow")]
+    with contextlib.ExitStack() as opened:
+        connections = [opened.enter_context(contextlib.closing(http.client.HTTPConnection(server.address, timeout=30))) for _ in requests]
+        for connection, (method, path, query, headers, data) in zip(connections, requests):
+            headers = {**sign(method, server.address, path, query, headers, data), "Content-Length": len(data)}
+            connection.request(method, f"{path}?{query}", data[:1], headers)
+        time.sleep(0.5)
+        switch(s3, bucket, "Enabled")
+        for key in (*keys, "fresh"):
+            put(s3, bucket, key, b"first")
+        for connection, (*_, data) in zip(connections, requests):
+            connection.send(data[1:])
+        answers = [connection.getresponse() for connection in connections]
+    equal([answer.status for answer in answers], [200, 200, 412, 412], "the answers")
+    equal(answers[0].getheader("x-amz-version-id"), history(s3, bucket, Prefix="replaced")[0][1], "the id of the slow version")
+    equal([s3.get_object(Bucket=bucket, Key=key, VersionId=NULL)["Body"].read() for key in keys], [b"null"] * 3, "the null versions")
+    equal(len(s3.list_object_versions(Bucket=bucket, Prefix="deleted")["DeleteMarkers"]), 1, "markers")

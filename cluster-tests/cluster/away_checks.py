@@ -13,7 +13,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from any_node_checks import names
 from damage_checks import fill, verify
 from fault_checks import logged, mount, read_only, run, shut_down
-from harness import MIB, body, check, equal, refused, sign, soon
+from harness import MIB, body, check, equal, refused, shard_files, sign, soon
 from lab import Lab, Node
 from load import IMPATIENT
 from plan import needs
@@ -241,6 +241,20 @@ def a_replaced_drive_that_is_put_back_brings_nothing_back():
         lab.healed()
         whole_without(lab, lab.nodes[1], [(bucket, want)], "with the old drive rebuilt")
         counted(lab)
+
+
+@check
+@needs(3)
+def all_nodes_rebuild_the_shard_files_that_one_drive_lost(lab):
+    """Nobody reads them."""
+    lab.healed()
+    fill(lab.nodes[0], 30)
+    lab.healed()
+    drive = lab.nodes[-1].drives[0]
+    shutil.rmtree(drive / "shards")
+    names = lambda drive: {path.stem for path in shard_files(drive)}  # noqa: E731
+    soon("its files are back", lambda: (drive / "shards").exists() and names(drive) == names(lab.nodes[0].drives[0]), 60)
+    counted(lab)
 
 
 @check

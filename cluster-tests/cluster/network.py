@@ -33,7 +33,7 @@ class Network:
             for link in ("bridge up", "out master bridge up"):
                 ip(f"-n {self.name} link set {link}")
             for node in range(1, self.count + 1):
-                self.join(node)
+                self.join(node, node)
             self.undo = self.undo.pop_all()
         return self
 
@@ -56,15 +56,22 @@ class Network:
         ip(f"netns add {namespace}")
         self.undo.callback(ip, f"netns delete {namespace}")
 
-    def join(self, node):
+    def join(self, node, host):
+        """A machine with the address of that number, and its card's, too."""
         space = self.space(node)
         self.add(space)
         ip(f"-n {self.name} link add node{node} type veth peer name eth0 netns {space}")
         ip(f"-n {self.name} link set node{node} master bridge up")
-        ip(f"-n {space} address add {self.prefix}.{node}/24 dev eth0")
+        ip(f"-n {space} address add {self.prefix}.{host}/24 dev eth0")
+        ip(f"-n {space} link set eth0 address 02:00:00:00:00:{host:02x}")
         for link in ("lo", "eth0"):
             ip(f"-n {space} link set {link} up")
         self.rule(node, "-f -", RULES)
+
+    def plug(self, machine, instead_of):
+        """Of two machines with one address, one is on the network."""
+        ip(f"-n {self.name} link set node{instead_of.number} down")
+        ip(f"-n {self.name} link set node{machine.number} up")
 
     def space(self, node):
         return f"{self.name}-{node}"

@@ -29,6 +29,7 @@ import pools_checks  # noqa: E402,F401
 import power_checks  # noqa: E402,F401
 import rotation_checks  # noqa: E402,F401
 import run_checks  # noqa: E402,F401
+import stale_checks  # noqa: E402,F401
 import suite_checks  # noqa: E402,F401
 import vouch_checks  # noqa: E402,F401
 from harness import BINARY, CHECKS  # noqa: E402

@@ -1,0 +1,157 @@
+"""A node comes back with a past that the others have left behind."""
+
+import contextlib
+import http.client
+import itertools
+import shutil
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from away_checks import first_write
+from fault_checks import logged
+from faults import until
+from harness import check, equal, sign, soon
+from lab import Lab, Node, seeing
+from load import IMPATIENT
+from plan import needs
+from repair_checks import healed
+
+
+def read(node, bucket, key):
+    """The bytes, the status of a refusal, or nothing."""
+    with contextlib.suppress(OSError, http.client.HTTPException):
+        status, _, data = node.signed("GET", f"/{bucket}/{key}")
+        return data if status == 200 else status
+
+
+@check
+@needs(3)
+def a_node_that_wakes_up_after_it_was_replaced_serves_nothing_old():
+    """It and one that missed a write are two of three, and those that took the write are dead."""
+    with Lab(3, 1, network=True) as lab:
+        first, second, old = lab.start().nodes
+        bucket = first.bucket()
+        first.s3.put_object(Bucket=bucket, Key="key", Body=b"old")
+        lab.healed()
+        old.pause()
+        lab.network.join(4, old.number)
+        new = Node(4, old.host, old.port, 1)
+        lab.undo.push(new.__exit__)
+        new.arguments, new.within = lab.arguments, (*lab.network.within(4), *seeing(new.drives[0], old.drives[0]))
+        lab.network.plug(new, instead_of=old)
+        for node in (new.start(), first, second):
+            healed(node)
+        second.pause()
+        for key in ("key", "fresh"):
+            first_write(first.client(**IMPATIENT), bucket, key, time.monotonic())
+        first.kill()
+        new.kill()
+        lab.network.plug(old, instead_of=new)
+        second.resume()
+        old.resume()
+        for _ in until(12):
+            for node, key in itertools.product((second, old), ("key", "fresh")):
+                got = read(node, bucket, key)
+                equal(got in (key.encode(), 503, None), True, f"{key} through {node}: {got}")
+        equal(logged(old, "another drive was admitted to its seat"), True, "the old node says why")
+        old.kill()
+        first.start()
+        for key in ("key", "fresh"):
+            soon(f"{key} is read", lambda: read(second, bucket, key) == key.encode(), 60)
+
+
+@check
+@needs(4)
+def an_upload_through_a_node_that_slept_while_its_bucket_was_deleted_is_refused():
+    with Lab(4, 1) as lab, contextlib.ExitStack() as opened:
+        lab.start().healed()
+        deleter = lab.leader()
+        sleeper, bucket, data, uploads = lab.others(deleter)[0], deleter.bucket(), b"x" * 1000, []
+        for number in range(32):
+            upload = opened.enter_context(contextlib.closing(http.client.HTTPConnection(sleeper.host, sleeper.port, timeout=40)))
+            path = f"/{bucket}/k{number}"
+            upload.request("PUT", path, data[:1], {**sign("PUT", sleeper.address, path, "", {}, data), "Content-Length": len(data)})
+            uploads.append(upload)
+        time.sleep(0.5)
+        sleeper.pause()
+        soon("the bucket is deleted", lambda: deleter.signed("DELETE", f"/{bucket}")[0] == 204, 60)
+        grants = lambda: sum(node.log.read_text().count("slots were granted") for node in lab.nodes)  # noqa: E731
+        before, sent = grants(), 1
+        sleeper.resume()
+        # Slowly, until the sleeper holds slots again.
+        while grants() == before and sent < 120:
+            time.sleep(0.5)
+            for upload in uploads:
+                upload.send(b"x")
+            sent += 1
+        equal(grants() > before, True, "it got slots")
+        for upload in uploads:
+            upload.send(data[sent:])
+        equal({upload.getresponse().status for upload in uploads}, {503}, "the answers")
+
+
+@check
+@needs(4)
+def a_node_that_was_cut_off_deletes_by_what_buckets_are_now():
+    """One got versioning meanwhile, and one was deleted and made again."""
+    def delete(bucket, key, pause):
+        time.sleep(pause)
+        with contextlib.suppress(OSError):
+            return cut.signed("DELETE", f"/{bucket}/{key}")[0]
+
+    with Lab(4, 1, network=True) as lab, ThreadPoolExecutor(64) as pool:
+        lab.start().healed()
+        writer = lab.leader()
+        cut, keys = lab.others(writer)[0], [f"k{number}" for number in range(30)]
+        versioned, again = writer.bucket(), writer.bucket()
+        lab.network.part([cut], lab.others(cut))
+        soon("the bucket is deleted", lambda: writer.signed("DELETE", f"/{again}")[0] == 204, 60)
+        writer.s3.create_bucket(Bucket=again)
+        for bucket, key in itertools.product((versioned, again), keys):
+            first_write(writer.s3, bucket, key, time.monotonic())
+        writer.s3.put_bucket_versioning(Bucket=versioned, VersioningConfiguration={"Status": "Enabled"})
+        answers = {(bucket, key): pool.submit(delete, bucket, key, number / 10) for number, key in enumerate(keys) for bucket in (versioned, again)}
+        time.sleep(1)
+        lab.network.heal()
+        deleted = [at for at, answer in answers.items() if answer.result() == 204]
+        equal({read(writer, *at) for at in deleted} - {404}, set(), "what was said to be deleted")
+        equal(len(writer.s3.list_object_versions(Bucket=versioned).get("Versions", [])), len(keys), "versions")
+
+
+@check
+@needs(4)
+def a_drive_put_back_from_a_copy_is_found_out_when_all_nodes_start_together(plan):
+    """It and a node that was away are a read quorum that knows nothing of the last keys."""
+    def watch(node):
+        return {read(node, bucket, key) for _ in until(6) for key in keys}
+
+    with Lab(4, 1) as lab:
+        forgetful, writer, _, away = lab.start().nodes
+        drive, copy = forgetful.drives[0], forgetful.home / "copy"
+        for round_number in range(2 * plan.rounds):
+            bucket, keys = writer.bucket(), [f"k{number}" for number in range(3)]
+            lab.healed()
+            away.kill()
+            first_write(writer.client(**IMPATIENT), bucket, "first", time.monotonic())
+            forgetful.pause()
+            subprocess.run(["cp", "-a", drive, copy], check=True)
+            forgetful.resume()
+            # Each drive's batches name what its peers had acknowledged before.
+            for key in [*keys, "later", "last"]:
+                time.sleep(0.5)
+                writer.s3.put_object(Bucket=bucket, Key=key, Body=b"acknowledged")
+            lab.kill()
+            shutil.rmtree(drive)
+            copy.rename(drive)
+            at = len(forgetful.log.read_text())
+            forgetful.spawn()
+            # In each second round it has given up waiting for them, and opened the ledger.
+            time.sleep(3 * (round_number % 2))
+            for node in lab.others(forgetful):
+                node.spawn()
+            with ThreadPoolExecutor() as pool:
+                equal(set().union(*pool.map(watch, (forgetful, away))) - {b"acknowledged", 503, None}, set(), "wrong answers")
+            lab.mend()
+            equal("knows less than its peers remember" in forgetful.log.read_text()[at:], True, "it was found out")
+        equal([logged(node, "knows less") for node in lab.others(forgetful)], [False] * 3, "others were suspected")
