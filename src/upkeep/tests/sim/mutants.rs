@@ -44,31 +44,30 @@ pub(crate) enum Mutant {
 
 /// Mutants, and a seed that catches each.
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
-    (Mutant::LeftOut(Rule::UndoNeedsProof), 95),
+    (Mutant::LeftOut(Rule::UndoNeedsProof), 102),
     (Mutant::LeftOut(Rule::NewestFirst), 1),
-    (Mutant::LeftOut(Rule::NeverGiveUp), 2033),
-    (Mutant::LeftOut(Rule::CountWhoSucceeded), 60),
+    (Mutant::LeftOut(Rule::NeverGiveUp), 2301),
+    (Mutant::LeftOut(Rule::CountWhoSucceeded), 71),
     (Mutant::LeftOut(Rule::SilenceIsNoAnswer), 1),
     (Mutant::LeftOut(Rule::ListAll), 227),
-    (Mutant::LeftOut(Rule::ListByQuorum), 64),
+    (Mutant::LeftOut(Rule::ListByQuorum), 77),
     (Mutant::LeftOut(Rule::HealOnlyWhatWasSeen), 241),
-    (Mutant::LeftOut(Rule::DamageIsKnown), 46),
-    (Mutant::LeftOut(Rule::HealInTurn), 889),
-    (Mutant::LeftOut(Rule::CollectLater), 2329),
-    (Mutant::LeftOut(Rule::LeftoversAreVoid), 1203),
-    (Mutant::LeftOut(Rule::OneLease), 1979),
-    (Mutant::LeftOut(Rule::NoGapInHistory), 960_000_015_186),
-    (Mutant::ReadUnraised, 688),
-    (Mutant::EmptyVotes, 215),
+    (Mutant::LeftOut(Rule::DamageIsKnown), 61),
+    (Mutant::LeftOut(Rule::HealInTurn), 1072),
+    (Mutant::LeftOut(Rule::CollectLater), 3309),
+    (Mutant::LeftOut(Rule::LeftoversAreVoid), 2175),
+    (Mutant::LeftOut(Rule::OneLease), 2077),
+    (Mutant::ReadUnraised, 859),
+    (Mutant::EmptyVotes, 1205),
     (Mutant::TakeAnyFence, 173),
     (Mutant::DropOlder, 3),
     (Mutant::ForgetTombstones, 3),
     (Mutant::RestartInEpoch, 10),
-    (Mutant::SendTwice, 496),
+    (Mutant::SendTwice, 1078),
     (Mutant::AckEarly, 7),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 4),
-    (Mutant::DrainUnheard, 1249),
+    (Mutant::DrainUnheard, 1442),
 ];
 
 /// Those for which no seed is noted, and the test that catches them. `README.md` says what each would take.
@@ -89,6 +88,7 @@ pub(crate) const AT_LARGE: &[(Mutant, &str)] = &[
         Mutant::LeftOut(Rule::FinishUnderNewOrder),
         "store: holders::a_row_that_is_finished",
     ),
+    (Mutant::LeftOut(Rule::NoGapInHistory), "quorum: way_17"),
 ];
 
 impl Mutant {
