@@ -37,7 +37,6 @@ pub(crate) async fn alone(config: &Config) -> Result<Begun, Error> {
     let formed = Arc::new(formed);
     share_out(&formed, &begun.ledger).await;
     let store = open_store(&formed, &begun.ledger, Arc::new(Nobody));
-    store.go_by(upkeep::LedgerTerms::new(&begun.ledger));
     let mut follower = Follower::new(NodeId::new(intent::NODE), begun.start);
     follower.tell(&begun.ledger.view(), &store);
     Ok(Begun {

@@ -67,6 +67,7 @@ pub(crate) struct Node {
     pub(crate) formed: Arc<Formed>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) store: Arc<Store>,
+    pub(crate) bucket: BucketId,
 }
 
 pub(crate) fn content(size: usize, seed: usize) -> Vec<u8> {
@@ -75,17 +76,13 @@ pub(crate) fn content(size: usize, seed: usize) -> Vec<u8> {
         .collect()
 }
 
-pub(crate) fn bucket() -> BucketId {
-    BucketId::from_u64(9)
-}
-
 pub(crate) fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).unwrap()
 }
 
-fn list_of(prefix: &str) -> ListRequest {
+fn list_of(bucket: BucketId, prefix: &str) -> ListRequest {
     ListRequest {
-        bucket: bucket(),
+        bucket,
         prefix: prefix.to_owned(),
         after: None,
         delimiter: None,
@@ -124,12 +121,20 @@ impl Node {
         seat_drives(&ledger, &formed).await.unwrap();
         let grant = Command::Grant { node: 1, start: 1 };
         ledger.propose(grant).await.unwrap();
+        // If a ledger has lost it, this is another one, in which nothing is found.
+        if ledger.view().buckets.is_empty() {
+            let (name, created_ms) = ("bucket".to_owned(), 1);
+            let create = Command::CreateBucket { name, created_ms };
+            ledger.propose(create).await.unwrap();
+        }
+        let bucket = ledger.view().buckets["bucket"].id();
         let store = Arc::new(open_store(&formed, &ledger, Arc::new(Nobody)));
         Follower::new(NodeId::new(1), StartId::new(1)).tell(&ledger.view(), &store);
         Self {
             formed: Arc::new(formed),
             ledger,
             store,
+            bucket,
         }
     }
 
@@ -142,7 +147,10 @@ impl Node {
             now: Timestamp::from_millis(1),
         };
         let mut body = Bytes::from(bytes);
-        let done = self.store.put(bucket(), &key(name), &put, &mut body).await;
+        let done = self
+            .store
+            .put(self.bucket, &key(name), &put, &mut body)
+            .await;
         done.unwrap();
     }
 
@@ -153,7 +161,7 @@ impl Node {
             expect: Expect::Anything,
             now: Timestamp::from_millis(2),
         };
-        let done = self.store.delete(bucket(), &key(name), &delete).await;
+        let done = self.store.delete(self.bucket, &key(name), &delete).await;
         done.unwrap();
     }
 
@@ -165,7 +173,9 @@ impl Node {
             now: Timestamp::from_millis(4),
         };
         let (key, mut body) = (key(name), Bytes::from(bytes));
-        let done = self.store.put_part(bucket(), &key, upload, &put, &mut body);
+        let done = self
+            .store
+            .put_part(self.bucket, &key, upload, &put, &mut body);
         done.await.unwrap()
     }
 
@@ -176,7 +186,10 @@ impl Node {
             class: StorageClass::Standard,
             now: Timestamp::from_millis(3),
         };
-        let id = self.store.create_upload(bucket(), &key(name), &new).await;
+        let id = self
+            .store
+            .create_upload(self.bucket, &key(name), &new)
+            .await;
         let id = id.unwrap();
         (id, self.part(name, id, 1, content(PARTS[0], 1)).await)
     }
@@ -192,7 +205,7 @@ impl Node {
         };
         let done = self
             .store
-            .complete(bucket(), &key(name), upload, &complete)
+            .complete(self.bucket, &key(name), upload, &complete)
             .await;
         done.unwrap();
     }
@@ -224,14 +237,7 @@ impl Node {
             let second = self.part("parts", id, 2, content(PARTS[1], 2)).await;
             self.complete("parts", id, vec![first, second]).await;
         };
-        let bucket = async {
-            let bucket = Command::CreateBucket {
-                name: "bucket".into(),
-                created_ms: 1,
-            };
-            self.ledger.propose(bucket).await.unwrap();
-        };
-        tokio::join!(objects, versions, gone, parts, self.upload("open"), bucket);
+        tokio::join!(objects, versions, gone, parts, self.upload("open"));
     }
 
     pub(crate) async fn read(&self, what: &str, name: &str, want: &[u8]) {
@@ -244,7 +250,7 @@ impl Node {
         (name, version): (&str, Option<VersionId>),
         want: &[u8],
     ) {
-        let found = self.store.find(bucket(), &key(name), version).await;
+        let found = self.store.find(self.bucket, &key(name), version).await;
         let found = found.unwrap_or_else(|error| panic!("{what}: {name}: {error}"));
         let range = ByteRange::whole(found.head.size);
         let mut pieces = Box::pin(found.stream(range));
@@ -263,21 +269,20 @@ impl Node {
         let parts = (1..).zip(PARTS).map(|(seed, size)| content(size, seed));
         let parts: Vec<Vec<u8>> = parts.collect();
         self.read(what, "parts", &parts.concat()).await;
-        let marked = self.store.find(bucket(), &key("versions"), None).await;
+        let marked = self.store.find(self.bucket, &key("versions"), None).await;
         let marked = marked.err();
         assert!(
             matches!(marked, Some(store::Error::DeleteMarker { .. })),
             "{what}: {marked:?}"
         );
-        let gone = self.store.find(bucket(), &key("gone"), None).await.err();
+        let gone = self.store.find(self.bucket, &key("gone"), None).await.err();
         assert_eq!(gone, Some(store::Error::NoSuchKey), "{what}");
         self.check_versions(what).await;
         self.check_lists(what).await;
-        assert!(self.ledger.view().buckets.contains_key("bucket"), "{what}");
     }
 
     async fn check_versions(&self, what: &str) {
-        let keys = list_of("versions");
+        let keys = list_of(self.bucket, "versions");
         let request = VersionsRequest {
             keys,
             after_version: None,
@@ -297,13 +302,13 @@ impl Node {
     }
 
     async fn check_lists(&self, what: &str) {
-        let page = self.store.list(&list_of("")).await;
+        let page = self.store.list(&list_of(self.bucket, "")).await;
         let page = page.unwrap_or_else(|error| panic!("{what}: {error}"));
         let names: Vec<&str> = page.entries.iter().map(|entry| entry.name()).collect();
         let want = ["again", "empty", "file", "inline", "parts"];
         assert_eq!(names, want, "{what}");
         let uploads = UploadsRequest {
-            bucket: bucket(),
+            bucket: self.bucket,
             prefix: String::new(),
             after: None,
             delimiter: None,
@@ -314,7 +319,7 @@ impl Node {
         let [ListedUpload::Upload(name, id, _)] = page.entries.as_slice() else {
             panic!("{what}: {:?}", page.entries);
         };
-        let parts = self.store.parts(bucket(), &key(name), *id, 0, 100).await;
+        let parts = self.store.parts(self.bucket, &key(name), *id, 0, 100).await;
         let parts = parts.unwrap_or_else(|error| panic!("{what}: {error}"));
         let sizes: Vec<u64> = parts.iter().map(|part| part.extent.size).collect();
         let found = (name.as_str(), sizes.as_slice());

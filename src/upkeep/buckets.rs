@@ -116,14 +116,14 @@ pub async fn reopen_buckets(ledger: Arc<Ledger>) {
 
 /// Does an errand of another process, unless the end of a bucket speaks against it. An error says that nothing was done.
 pub async fn answer_errand(
-    ledger: &Ledger,
+    terms: &LedgerTerms,
     store: &Store,
     errand: Bytes,
 ) -> Result<Bytes, &'static str> {
     // Its bucket is entered now, so that a deletion of that either is seen here or waits for this.
     let errand = store.receive(errand);
     if let Some(bucket) = errand.bucket()
-        && !takes_objects(ledger, bucket).await
+        && !terms.takes_objects(bucket).await
     {
         return Err("the bucket takes no objects");
     }
@@ -147,6 +147,16 @@ impl LedgerTerms {
         Self {
             ledger: Arc::clone(ledger),
             names: RwLock::default(),
+        }
+    }
+
+    /// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
+    /// this node knows.
+    async fn takes_objects(&self, id: BucketId) -> bool {
+        let lives = || Some(!self.find(&self.ledger.view(), id)?.deleting);
+        match lives() {
+            Some(lives) => lives,
+            None => self.ledger.barrier().await.is_ok() && lives() == Some(true),
         }
     }
 
@@ -180,19 +190,5 @@ impl Terms for LedgerTerms {
             ledger::Versioning::Suspended => Versioning::Suspended,
             ledger::Versioning::Enabled => Versioning::Enabled,
         })
-    }
-}
-
-/// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
-/// this node knows.
-async fn takes_objects(ledger: &Ledger, id: BucketId) -> bool {
-    let find = || {
-        let state = ledger.view();
-        let bucket = state.buckets.values().find(|bucket| bucket.id() == id);
-        bucket.map(|bucket| !bucket.deleting)
-    };
-    match find() {
-        Some(lives) => lives,
-        None => ledger.barrier().await.is_ok() && find() == Some(true),
     }
 }

@@ -170,20 +170,21 @@ async fn look_at(place: &Place) -> Result<Looked, FormError> {
 
 /// Waits a moment, unless all drives answer.
 async fn hear_of_drives(formed: &Formed) {
-    let deadline = Instant::now() + HEAR_WAIT;
-    while !formed.seats().all(|seat| online(seat)) && Instant::now() < deadline {
-        sleep(LOOK_EVERY).await;
-    }
+    hear_until(|| formed.seats().all(|seat| online(seat))).await;
 }
 
 /// Waits a moment, unless each of these nodes has told of its drives.
 async fn hear_from(formed: &Formed, nodes: BTreeSet<NodeId>) {
-    let deadline = Instant::now() + HEAR_WAIT;
     let is_heard = |node: &NodeId| {
         let mut seats = formed.seats().filter(|seat| seat.node() == *node);
         seats.any(|seat| seat.identity().drive != NOBODY)
     };
-    while !nodes.iter().all(is_heard) && Instant::now() < deadline {
+    hear_until(|| nodes.iter().all(is_heard)).await;
+}
+
+async fn hear_until(is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + HEAR_WAIT;
+    while !is_so() && Instant::now() < deadline {
         sleep(LOOK_EVERY).await;
     }
 }
@@ -229,12 +230,11 @@ fn serve(
         told,
     };
     let store = Arc::new(open_store(&voice.formed, ledger, Arc::new(router)));
-    store.go_by(LedgerTerms::new(ledger));
     let follower = Follower::new(me, gate.start);
     tasks.spawn(follower.run(Arc::clone(ledger), Arc::clone(&store), tell));
     let answers = StoreAnswers {
         store: Arc::clone(&store),
-        ledger: Arc::clone(ledger),
+        terms: Arc::new(LedgerTerms::new(ledger)),
     };
     host.offer(Service::Store, Arc::new(answers));
     store

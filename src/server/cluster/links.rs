@@ -53,14 +53,14 @@ impl Answers for LedgerAnswers {
 /// What other nodes ask of the store: work for the holder of a slot.
 pub(crate) struct StoreAnswers {
     pub(crate) store: Arc<Store>,
-    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) terms: Arc<upkeep::LedgerTerms>,
 }
 
 impl Answers for StoreAnswers {
     fn answer(&self, _from: NodeId, request: Bytes) -> Answer {
-        let (store, ledger) = (Arc::clone(&self.store), Arc::clone(&self.ledger));
+        let (store, terms) = (Arc::clone(&self.store), Arc::clone(&self.terms));
         Box::pin(async move {
-            let answer = upkeep::answer_errand(&ledger, &store, request).await;
+            let answer = upkeep::answer_errand(&terms, &store, request).await;
             answer.map_err(|why| Refusal(why.to_owned()))
         })
     }

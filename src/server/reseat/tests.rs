@@ -11,7 +11,7 @@ use upkeep::Follower;
 use super::*;
 use crate::config::Endpoint;
 use crate::rebuild::{admit, store_seat};
-use crate::rig::{DRIVES, Node, bucket, content, key};
+use crate::rig::{DRIVES, Node, content, key};
 
 /// A server whose drives go and come.
 struct Scene {
@@ -165,7 +165,11 @@ fn a_drive_that_comes_back_votes_and_gets_what_it_missed() {
             scene.has("the others are away", name, seed).await;
         }
         let inline = key("inline");
-        let found = scene.node.store.find(bucket(), &inline, None).await;
+        let found = scene
+            .node
+            .store
+            .find(scene.node.bucket, &inline, None)
+            .await;
         assert!(found.is_ok());
     });
 }
@@ -190,7 +194,7 @@ fn empty_drives_are_rebuilt_one_after_another_and_hold_everything() {
                     epoch: Epoch::new(0, 1),
                 }),
                 slot: Slot::new(5),
-                register: Arc::new(drive::Register::object(bucket(), &key("k"))),
+                register: Arc::new(drive::Register::object(scene.node.bucket, &key("k"))),
                 want: Want::Born(Order::ZERO),
             };
             let refused = scene.seat(place).rows(old).await;

@@ -41,6 +41,7 @@ pub(crate) struct Node {
 pub(crate) struct Rooms {
     pub(crate) process: Process,
     pub(crate) ledger: Arc<Ledger>,
+    pub(crate) terms: upkeep::LedgerTerms,
     pub(crate) store: Arc<Store>,
     pub(crate) upkeep: Upkeep,
 }
@@ -118,6 +119,7 @@ impl Node {
         let rooms = self.rooms.get_or_init(|| {
             Arc::new(Rooms {
                 process: me,
+                terms: upkeep::LedgerTerms::new(&ledger),
                 ledger,
                 store,
                 upkeep,

@@ -64,7 +64,7 @@ impl Way {
             let drain = Some(rooms.store.receive(errand.clone())).filter(|errand| errand.drains());
             match drain.filter(|_| world.plan.mutant == Some(Mutant::DrainUnheard)) {
                 Some(drain) => Some(rooms.store.answer(drain).await),
-                None => upkeep::answer_errand(&rooms.ledger, &rooms.store, errand)
+                None => upkeep::answer_errand(&rooms.terms, &rooms.store, errand)
                     .await
                     .ok(),
             }
