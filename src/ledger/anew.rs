@@ -17,7 +17,7 @@ use openraft::{BasicNode, CommittedLeaderId, LogId, Membership, RaftLogReader, V
 use types::Epoch;
 
 use crate::error::Error;
-use crate::mirror::Mirror;
+use crate::mirror::{Found, Mirror, Others};
 use crate::raft::{LogStore, Machine, is_newcomer, open};
 use crate::seal::Sealer;
 use crate::secret::ClusterSecret;
@@ -120,7 +120,24 @@ impl Remains {
     /// Reads it. Every entry of the log counts, whether or not this node heard that it is committed: a leader
     /// would commit it, too, and the last change that was acknowledged is mostly one of these.
     pub async fn read(drives: Vec<Arc<dyn Drive>>, secret: &ClusterSecret) -> Result<Self, Error> {
-        let (mirror, records) = Mirror::open(drives, Sealer::new(secret)).await?;
+        Self::read_beside(drives, secret, Others::None).await
+    }
+
+    /// The same, even if too many of the drives forgot something.
+    pub async fn gather(
+        drives: Vec<Arc<dyn Drive>>,
+        secret: &ClusterSecret,
+    ) -> Result<Self, Error> {
+        Self::read_beside(drives, secret, Others::KnowLess).await
+    }
+
+    async fn read_beside(
+        drives: Vec<Arc<dyn Drive>>,
+        secret: &ClusterSecret,
+        others: Others,
+    ) -> Result<Self, Error> {
+        let found = Found::read(drives, &BTreeSet::new(), Sealer::new(secret), others).await?;
+        let (mirror, records) = found.open().await?;
         let (mut log, mut machine) = open(mirror, &records)?;
         let (last, _) = machine.applied_state().await.map_err(failed)?;
         let next = last.map_or(0, |last| last.index + 1);
@@ -287,6 +304,7 @@ mod tests {
             drive: drive.to_owned(),
             admitted: 1,
             votes: true,
+            trusted: false,
         };
         state.seats.insert((0, 0, 0), seat);
         state

@@ -70,6 +70,8 @@ async fn scan_within(
 pub(crate) enum Others {
     /// This one is alone.
     None,
+    /// There are none that know more, says an operator, whatever its drives forgot.
+    KnowLess,
     /// There are.
     Know,
     /// There are, and this one may have forgotten something, whatever its drives say.
@@ -266,7 +268,7 @@ impl Found {
         let (added, drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
         let copies = Copies::read(&drives, &sealer).await?;
         let is_void = match (copies.is_sound(&drives), others) {
-            (true, Others::None | Others::Know) => false,
+            (true, Others::None | Others::Know) | (_, Others::KnowLess) => false,
             (false, Others::None) => return Err(Error::TooFewDrives),
             (false, Others::Know) | (_, Others::KnowMore) => true,
         };

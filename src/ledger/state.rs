@@ -40,6 +40,9 @@ pub struct Seat {
     pub admitted: u64,
     /// Whether it votes, or is still being rebuilt.
     pub votes: bool,
+    /// Whether an operator has it vote as it is, whatever it forgot. That holds once: for the next start of its node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trusted: bool,
 }
 
 /// Who holds a slot, and since which entry. Node 0 is nobody.
@@ -284,6 +287,7 @@ impl State {
                 drive: seat.drive.clone(),
                 admitted: epoch.as_u64(),
                 votes: true,
+                trusted: false,
             };
             self.seats.insert((seat.pool, seat.set, seat.place), kept);
         }
@@ -346,6 +350,7 @@ impl State {
             drive: seat.drive.clone(),
             admitted: epoch.as_u64(),
             votes: false,
+            trusted: false,
         };
         self.seats.insert(place, kept);
         Ok(())
@@ -357,7 +362,7 @@ impl State {
             .filter(|kept| kept.drive == seat.drive || kept.drive.is_empty())
             .ok_or(Refusal::SeatTaken)?;
         kept.drive.clone_from(&seat.drive);
-        kept.votes = true;
+        (kept.votes, kept.trusted) = (true, false);
         Ok(())
     }
 }
@@ -374,6 +379,7 @@ mod tests {
             drive: "a".to_owned(),
             admitted: 7,
             votes: true,
+            trusted: true,
         };
         state.seats.insert((0, 1, 2), seat);
         let image = serde_json::to_vec(&state).unwrap();

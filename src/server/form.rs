@@ -38,7 +38,7 @@ pub(crate) use look::{EMPTY, MOUNT_MISSING};
 pub use needs::MissingKey;
 pub(crate) use notes::{keep_notes, last_notes};
 pub(crate) use pools::{has_fewer_pools, remember_pools};
-pub(crate) use rolled_back::{positions, reopen_rolled_back, silence_rolled_back};
+pub(crate) use rolled_back::{positions, reopen_rolled_back, silence_rolled_back, take_as_it_is};
 pub(crate) use secret::Keeping;
 pub use secret::SecretError;
 pub(crate) use sets::{Set, seat_among};

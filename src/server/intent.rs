@@ -12,7 +12,7 @@ use types::StartId;
 
 use crate::cluster::drive_fact;
 use crate::config::Config;
-use crate::form::{FormError, Formed, Set, random, remember_pools};
+use crate::form::{FormError, Formed, Set, random, remember_pools, take_as_it_is};
 use crate::homes::first_homes;
 use crate::seat::Seat;
 
@@ -56,6 +56,11 @@ pub enum IntentError {
         "the cluster secret in {0} does not open the ledger: it is that of another deployment, or all copies of the ledger are damaged"
     )]
     OtherSecret(String),
+    /// None can be rebuilt.
+    #[error(
+        "most drives have forgotten something: bring back those that have not, or go on with what is left by `sarsen ledger recover --trust-drives`"
+    )]
+    Forgetful,
     /// A drive does not take what a start must write.
     #[error("a drive failed at the start: {0}")]
     Drive(#[from] drive::Error),
@@ -101,8 +106,14 @@ pub(crate) async fn begin(config: &Config, formed: &Formed) -> Result<Begun, Int
 pub(crate) fn blame(formed: &Formed, error: ledger::Error) -> IntentError {
     match error {
         ledger::Error::WrongSecret => IntentError::OtherSecret(formed.keeping.to_string()),
+        ledger::Error::TooFewDrives if is_forgetful(formed) => IntentError::Forgetful,
         error => error.into(),
     }
+}
+
+/// Whether too few of this node's drives vote for it to keep a ledger.
+pub(crate) fn is_forgetful(formed: &Formed) -> bool {
+    2 * joining(formed).len() > formed.own().count()
 }
 
 /// Forms the deployment, or admits the drives that must be rebuilt.
@@ -219,11 +230,43 @@ async fn claim_seats(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError
     Ok(())
 }
 
+/// Whether an operator has this very drive vote as it is.
+pub(crate) fn is_trusted(state: &State, at: &Identity) -> bool {
+    let kept = state.seats.get(&(at.pool, at.set, at.place));
+    // A ledger that was restored does not know yet whose the seats are.
+    let is_its = |kept: &ledger::Seat| kept.drive.is_empty() || kept.drive == at.drive.to_string();
+    kept.is_some_and(|kept| kept.trusted && is_its(kept))
+}
+
+/// Has the drives vote that an operator trusts. That is used up for those that are away, too: they may forget more.
+async fn seat_trusted(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError> {
+    for own in formed.own() {
+        let (at, view) = (own.identity(), ledger.view());
+        let kept = view.seats.get(&(at.pool, at.set, at.place));
+        let Some(kept) = kept.filter(|kept| kept.trusted) else {
+            continue;
+        };
+        if let Some(drive) = own.local().filter(|_| is_trusted(&view, &at))
+            && let Err(error) = take_as_it_is(&drive).await
+        {
+            tracing::error!(drive = %at.drive, %error, "a drive cannot be taken as it is");
+        }
+        let drive = kept.drive.clone();
+        let seat = DriveSeat {
+            drive,
+            ..seat_of(&at)
+        };
+        ledger.propose(Command::Activate { seat }).await?;
+    }
+    Ok(())
+}
+
 /// Sees to it that the drives of this node vote by right: those that do not are admitted, and rebuilt before they
 /// vote. Says on which seats. Those of a pool that has not begun wait for that.
 ///
 /// One that joins once more may have lost fences that it stored: its set's members are counted from a new entry on.
 pub(crate) async fn admit(ledger: &Ledger, formed: &Formed) -> Result<Vec<Arc<Seat>>, IntentError> {
+    seat_trusted(ledger, formed).await?;
     claim_seats(ledger, formed).await?;
     let mut admitted = Vec::new();
     for own in formed.own() {

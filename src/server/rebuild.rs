@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, Identity, LocalDrive, Standing};
+use drive::{Drive, Identity, LocalDrive, Standing, Status};
 use futures_util::future::join_all;
 use ledger::{Command, Ledger};
 use members::DriveFact;
@@ -15,7 +15,7 @@ use upkeep::UpkeepStats;
 
 use crate::colleagues::Colleagues;
 use crate::form::{Formed, seat_among};
-use crate::intent::{joining, seat_of};
+use crate::intent::{IntentError, joining, seat_of};
 use crate::operator::Request;
 use crate::this_node::all_drives;
 
@@ -53,6 +53,7 @@ pub(crate) async fn watch(
                 join_all(formed.local().iter().map(|drive| drive.look())).await;
                 report_lost_files(&formed, &store, colleagues.as_ref()).await;
                 let_vote(&formed, &ledger, &store).await;
+                say_what_is_stuck(&formed);
                 say(&formed, &store, &stats, colleagues.as_ref());
                 if std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs
                     && let Err(error) = ledger.make_copies_good().await
@@ -230,6 +231,20 @@ fn expected(drives: impl Iterator<Item = DriveFact>) -> u64 {
         *most = drive.entries.max(*most);
     }
     sets.into_values().fold(0, u64::saturating_add)
+}
+
+/// With more than half of a set joining there is no read quorum to rebuild them from.
+fn say_what_is_stuck(formed: &Formed) {
+    for set in &formed.sets {
+        let joining = set
+            .seats
+            .iter()
+            .filter(|seat| seat.status() == Status::Joining);
+        if 2 * joining.count() > set.seats.len() {
+            let (pool, set) = set.at;
+            tracing::error!(pool, set, "{}", IntentError::Forgetful);
+        }
+    }
 }
 
 fn say(formed: &Formed, store: &Store, stats: &UpkeepStats, colleagues: Option<&Colleagues>) {

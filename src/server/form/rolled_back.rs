@@ -1,8 +1,11 @@
 //! Drives that have forgotten what they acknowledged.
 
-use drive::{Drive, Identity, Options, Standing};
+use drive::{Drive, Identity, LocalDrive, Options, Standing};
 
 use crate::form::{Formed, open_one, seat_among};
+
+/// More batches than a drive writes in weeks.
+const LEAP: u64 = 1 << 32;
 
 /// Finds drives that know less than their peers remember of their seats: restored from a copy,
 /// rolled back by what lies below them, or new. They are opened again as empty ones: they do not
@@ -34,7 +37,7 @@ pub(crate) fn positions(formed: &Formed) -> Vec<u64> {
     formed.own().map(|seat| seat.positions().0).collect()
 }
 
-/// The same for peers that were heard only after the ledger had begun to write: that hides what a drive forgot, so it is
+/// As [`reopen_rolled_back`], for peers that were heard only after the ledger had begun to write: that hides what a drive forgot, so it is
 /// judged by its [`positions`] of before. None may have served since, or its peers would remember that.
 pub(crate) async fn silence_rolled_back(formed: &Formed, before: &[u64]) {
     for (seat, before) in formed.own().zip(before) {
@@ -55,6 +58,14 @@ pub(crate) async fn silence_rolled_back(formed: &Formed, before: &[u64]) {
             seat.refuse(&error.to_string());
         }
     }
+}
+
+/// Has a drive vote whatever it forgot. Its log goes on behind all that peers may remember, heard or not.
+pub(crate) async fn take_as_it_is(drive: &LocalDrive) -> Result<(), drive::Error> {
+    let behind = drive.positions().0.saturating_add(LEAP);
+    drive.go_on_behind(behind).await?;
+    drive.note_admission();
+    drive.set_standing(Standing::Voting).await
 }
 
 /// The highest position of a seat that its peers know of.
