@@ -167,6 +167,11 @@ impl Remains {
         self.machine.view.state()
     }
 
+    /// The index of the last entry that it knows of. Those of a newer generation are higher.
+    pub fn last_index(&self) -> u64 {
+        self.machine.last().0.map_or(0, |last| last.index)
+    }
+
     /// Whether node `me`, whose remains these are, may begin anew without the nodes that do not answer.
     pub fn judge(&self, me: u64, others: &BTreeMap<u64, Met>) -> Result<(), Objection> {
         let generation = self.state().generation;
@@ -255,8 +260,6 @@ impl State {
             self.pools.clone_from(&known.pools);
             return self;
         }
-        let pools: BTreeSet<u16> = self.seats.keys().map(|(pool, ..)| *pool).collect();
-        self.pools.doubt(&pools);
         for seat in self.seats.values_mut() {
             // Some may have been replaced since: each drive knows of itself whether it votes.
             seat.drive.clear();

@@ -90,16 +90,17 @@ impl Pools {
         begun
     }
 
-    /// Slots may have moved since this was true: each of two pools may have keys of each. With more than two,
-    /// only what was on the move then is looked for in a second one.
-    pub(crate) fn doubt(&mut self, pools: &BTreeSet<u16>) {
+    /// Slots may have moved among these pools since this was true: each of two may have keys of each. With more than two,
+    /// only what was on the move then is looked for in a second one: `false` says so.
+    pub fn doubt(&mut self, pools: &BTreeSet<u16>) -> bool {
         let Some((first, last)) = pools.first().zip(pools.last()).filter(|_| pools.len() == 2)
         else {
-            return;
+            return pools.len() < 2;
         };
         self.homes.resize(usize::from(Slot::COUNT), *first);
         let other = |home: &u16| if home == first { *last } else { *first };
         self.moves = (0..).zip(self.homes.iter().map(other)).collect();
+        true
     }
 
     pub(crate) fn end(&mut self, slots: impl Iterator<Item = u16>) {

@@ -228,6 +228,7 @@ impl State {
                 if *used {
                     let pools = self.seats.keys().map(|(pool, ..)| *pool).collect();
                     self.pools.doubt(&pools);
+                    self.renew(epoch, &Vec::from_iter(0..Slot::COUNT));
                 }
             }
             PoolChange::Drain {

@@ -1,5 +1,5 @@
 //! The ledger begun anew, by a command on a node that is stopped: from what that node knows, after a majority of
-//! the nodes is lost for good, or from a backup.
+//! the nodes is lost for good or too many drives forgot something, or from a backup.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,14 +10,16 @@ use std::time::Duration;
 use drive::Drive;
 use ledger::{Backup, BackupError, Met, Objection, Remains, State, Wire, meet};
 use peer::{Authority, Peers};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use types::DeploymentId;
 
 use crate::assemble::interfaces;
 use crate::cluster::{LedgerWire, Place};
 use crate::config::{self, Config, whoami};
-use crate::form::{FormError, Formed, Looked, has_fewer_pools, look, remember_pools};
-use crate::intent::{IntentError, check_pools};
+use crate::form::{
+    FormError, Formed, Looked, has_fewer_pools, look, remember_pools, take_as_it_is,
+};
+use crate::intent::{IntentError, check_pools, is_forgetful, is_trusted};
 use crate::journal::Journal;
 use crate::layout::Layout;
 use crate::offline::OfflineDrive;
@@ -58,8 +60,13 @@ pub enum AnewError {
     /// There is nothing to begin with.
     #[error("none of these directories is a drive of this node: there is no ledger to begin anew")]
     NoDrives,
-    /// A restored ledger would take the place of one that is in use.
-    #[error("node {0} runs: stop all nodes before a backup is restored")]
+    /// Its next start would give the new ledger up for that of the others.
+    #[error(
+        "most drives of this node are new, or have forgotten something: restore the backup on another node"
+    )]
+    Forgetful,
+    /// The new ledger would take the place of one that is in use.
+    #[error("node {0} runs: stop all nodes first")]
     Runs(u64),
     /// The other nodes speak against it.
     #[error(transparent)]
@@ -84,11 +91,15 @@ pub enum AnewError {
     Peer(#[from] peer::Error),
 }
 
-/// Begins the ledger anew from what this node knows of it. Says what came of it.
-pub(crate) async fn recover(config: &Config) -> Result<String, AnewError> {
+/// Begins the ledger anew from what this node knows of it; with `trust_drives` all drives vote as they are. Says what
+/// came of it.
+pub(crate) async fn recover(config: &Config, trust_drives: bool) -> Result<String, AnewError> {
     let (place, looked) = find(config).await?;
     let node = Stopped::open(&place, looked).await?;
-    let recovered = node.recover().await;
+    let recovered = match trust_drives {
+        true => node.trust().await,
+        false => node.recover().await,
+    };
     node.close().await;
     recovered
 }
@@ -110,7 +121,7 @@ pub(crate) async fn restore(config: &Config, path: &Path) -> Result<String, Anew
     }
     let node = Stopped::open(&place, looked).await?;
     let restored = match backup.open(&node.formed.secret) {
-        Ok((_, state)) => node.restore(state).await,
+        Ok((index, state)) => node.restore(index, state).await,
         Err(why) => Err(wrong(why)),
     };
     node.close().await;
@@ -143,7 +154,8 @@ impl Stopped {
         }
         let elsewhere =
             |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
-        let formed = looked.form(None, elsewhere)?;
+        let formed = spawn_blocking(move || looked.form(None, elsewhere)).await;
+        let formed = formed.map_err(|_| FormError::Interrupted)??;
         let me = place.me;
         let credentials =
             Authority::new(&formed.secret.node_seed(formed.deployment))?.credentials(me)?;
@@ -175,29 +187,96 @@ impl Stopped {
         ))
     }
 
-    async fn restore(&self, backup: State) -> Result<String, AnewError> {
-        if let Some((node, _)) = self.meet().await.first_key_value() {
-            return Err(AnewError::Runs(*node));
+    async fn see_that_none_runs(&self) -> Result<(), AnewError> {
+        match self.meet().await.first_key_value() {
+            Some((node, _)) => Err(AnewError::Runs(*node)),
+            None => Ok(()),
         }
-        let remains = Remains::read(self.formed.drives(), &self.formed.secret).await;
-        let known = remains.as_ref().map(Remains::state).unwrap_or_default();
-        let since = match known.deployment == backup.deployment {
+    }
+
+    /// With a new generation, since the ledger may have forgotten grants that drives have seen.
+    async fn trust(&self) -> Result<String, AnewError> {
+        self.see_that_none_runs().await?;
+        let remains = Remains::gather(self.formed.drives(), &self.formed.secret).await?;
+        let mut state = State::clone(&remains.state());
+        if state.deployment.is_empty() {
+            return Err(Objection::Nothing.into());
+        }
+        for seat in state.seats.values_mut() {
+            seat.trusted = true;
+        }
+        let homes = self.doubt_homes(&mut state)?;
+        let generation = self.begin(Ok(remains), state.clone()).await?;
+        // Not only at the next start: that reads the ledger from drives that vote.
+        for drive in self.formed.local() {
+            if is_trusted(&state, &drive.identity()) {
+                take_as_it_is(&drive).await.map_err(IntentError::from)?;
+            }
+        }
+        Ok(format!(
+            "The ledger begins anew on this node, as generation {generation}, and all drives vote as they are. Buckets: {}.\n\
+             What was changed last, and only some drives know, may be lost or undone: `sarsen admin heal` names objects that are lost.\n\
+             {homes}{}",
+            state.buckets.len(),
+            self.how_to_start()
+        ))
+    }
+
+    fn how_to_start(&self) -> &'static str {
+        match self.others.is_empty() {
+            true if is_forgetful(&self.formed) => {
+                "Most drives have forgotten something: this node starts after `recover --trust-drives`.\n"
+            }
+            true => "Start this node as always.\n",
+            false => "Start this node as always, then the others: they join it.\n",
+        }
+    }
+
+    /// Has keys looked for in both pools: slots may have moved since that state was true. Says what is left open.
+    fn doubt_homes(&self, state: &mut State) -> Result<&'static str, AnewError> {
+        check_pools(state, &self.formed)?;
+        let named = self.formed.sets.iter().map(|set| set.at.0);
+        // Other nodes may be without one that was emptied.
+        let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_out(*pool);
+        let pools = named.filter(is_used).collect();
+        Ok(match state.pools.doubt(&pools) {
+            true => "",
+            false => {
+                "There are more than two pools: objects that have moved between them since this ledger was true are not found.\n"
+            }
+        })
+    }
+
+    /// Restores a backup that ends with the entry at `index`.
+    async fn restore(&self, index: u64, backup: State) -> Result<String, AnewError> {
+        self.see_that_none_runs().await?;
+        let (drives, secret) = (self.formed.drives(), &self.formed.secret);
+        let remains = match is_forgetful(&self.formed) {
+            true if !self.others.is_empty() => return Err(AnewError::Forgetful),
+            true => Remains::gather(drives, secret).await,
+            false => Remains::read(drives, secret).await,
+        };
+        // What a node knows that was away when the backup was made is of no use.
+        let newer = remains.as_ref().ok().filter(|it| it.last_index() >= index);
+        let known = newer.map(Remains::state).unwrap_or_default();
+        let is_known = known.deployment == backup.deployment;
+        let since = match is_known {
             true => "Buckets made since are kept, as far as this node knows them.",
             false => {
                 "Lost are the buckets made since: their objects stay on the drives, out of reach."
             }
         };
-        let state = backup.restored(&known);
+        let mut state = backup.restored(&known);
+        let homes = match is_known && self.others.is_empty() {
+            true => "",
+            false => self.doubt_homes(&mut state)?,
+        };
         let buckets = state.buckets.len();
         let generation = self.begin(remains, state).await?;
         Ok(format!(
             "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n{since}\n\
-             Settings and credentials are those of the backup.\n\
-             Start this node as always{}.\n",
-            match self.others.is_empty() {
-                true => "",
-                false => ", then the others: they join it",
-            }
+             Settings and credentials are those of the backup.\n{homes}{}",
+            self.how_to_start()
         ))
     }
 
@@ -288,8 +367,8 @@ mod tests {
                     .await
                     .unwrap(),
             );
-            let (_, state) = backup.open(&stopped.formed.secret).unwrap();
-            let said = stopped.restore(state).await.unwrap();
+            let (index, state) = backup.open(&stopped.formed.secret).unwrap();
+            let said = stopped.restore(index, state).await.unwrap();
             assert!(said.contains("Lost are the buckets made since"), "{said}");
             stopped.close().await;
             let node = Node::start(home.path()).await;
@@ -328,7 +407,7 @@ mod tests {
         let before = drives[0].meta_scan(ledger.clone()).await.unwrap();
         let read = Remains::read(drives.clone(), &stopped.formed.secret).await;
         assert!(read.is_err());
-        let refused = stopped.restore(backup).await.unwrap_err();
+        let refused = stopped.restore(1, backup).await.unwrap_err();
         assert!(
             matches!(refused, AnewError::Intent(IntentError::LeftOut(1))),
             "{refused}"

@@ -55,7 +55,9 @@ pub fn run(command: Command) -> Result<(), CommandError> {
         Command::Restore(config, file) => {
             Runtime::new()?.block_on(anew::restore(&config, &file))?
         }
-        Command::Recover(config) => Runtime::new()?.block_on(anew::recover(&config))?,
+        Command::Recover(config, trust) => {
+            Runtime::new()?.block_on(anew::recover(&config, trust))?
+        }
     };
     Ok(stdout().write_all(said.as_bytes())?)
 }

@@ -28,8 +28,8 @@ pub enum Command {
     BackUp(Contact, PathBuf),
     /// Begin the ledger anew from a backup, on this node, which does not serve.
     Restore(Box<Config>, PathBuf),
-    /// Begin the ledger anew from what this node knows, which does not serve.
-    Recover(Box<Config>),
+    /// Begin the ledger anew from what this node knows, which does not serve; and whether all drives are to vote as they are.
+    Recover(Box<Config>, bool),
     /// Look after pools.
     Pool(Contact, PoolOrder),
     /// Look after certificates.
@@ -89,9 +89,13 @@ pub fn read(
         Line::Ledger(common, LedgerFlags::Restore { file, server }) => {
             Command::Restore(stopped(common, server, &settings)?, file)
         }
-        Line::Ledger(common, LedgerFlags::Recover { server }) => {
-            Command::Recover(stopped(common, server, &settings)?)
-        }
+        Line::Ledger(
+            common,
+            LedgerFlags::Recover {
+                trust_drives,
+                server,
+            },
+        ) => Command::Recover(stopped(common, server, &settings)?, trust_drives),
     })
 }
 

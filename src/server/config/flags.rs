@@ -98,6 +98,10 @@ pub(crate) enum LedgerFlags {
     /// refused while a majority still answers, or another node that knows more. Start this node afterwards, and then the
     /// others: they join the new ledger.
     Recover {
+        /// Have the drives of all nodes vote as they are, though they forgot something: for when so many did that none can be
+        /// rebuilt, as with copies that were made while nodes ran. All nodes must be stopped. What only some drives know may be lost.
+        #[arg(long)]
+        trust_drives: bool,
         #[command(flatten)]
         server: ServerFlags,
     },
