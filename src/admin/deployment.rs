@@ -29,6 +29,9 @@ pub trait Deployment: Insight {
     /// Fails, and says why, if the other pools are known to lack the room for what this one holds.
     fn may_drain(&self, pool: u16) -> Asked<Result<(), String>>;
 
+    /// Fails, and says why, if a pool was emptied and some node may run without it.
+    fn may_fill(&self, pool: u16) -> Result<(), String>;
+
     /// The keys that clients change at this moment, or wait to change.
     fn busy(&self) -> Asked<Vec<Busy>>;
 

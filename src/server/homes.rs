@@ -107,6 +107,27 @@ pub(crate) async fn may_drain(node: &ThisNode, pool: u16) -> Result<(), String> 
     ))
 }
 
+/// Fails if a pool was emptied and some node may run without it: that one would miss what comes there. As when a pool
+/// begins, every node must be heard to name it; afterwards a start without it is refused.
+pub(crate) fn may_fill(node: &ThisNode, pool: u16) -> Result<(), String> {
+    let is_out = node.ledger.view().pools.is_out(pool);
+    let Some(colleagues) = node.colleagues.as_ref().filter(|_| is_out) else {
+        return Ok(());
+    };
+    let mut others = node.formed.nodes();
+    for member in colleagues.members().living() {
+        match member.facts.pools.contains_key(&pool) {
+            true => others.remove(&member.node),
+            false => others.insert(member.node),
+        };
+    }
+    others.first().map_or(Ok(()), |other| {
+        Err(format!(
+            "pool {pool} is empty, and node {other} is away or was started without it: start all nodes with it first"
+        ))
+    })
+}
+
 /// Gives slots their homes, and moves the keys of those that this process holds, as long as it serves.
 pub(crate) async fn keep(
     formed: Arc<Formed>,
@@ -145,8 +166,10 @@ pub(crate) async fn keep(
 
 /// Does what an operator wants with pools, and says how they are then.
 pub(crate) async fn look_after(node: &ThisNode, order: PoolOrder) -> Result<String, String> {
-    if let PoolOrder::Decommission(pool) = order {
-        may_drain(node, pool).await?;
+    match order {
+        PoolOrder::Decommission(pool) => may_drain(node, pool).await?,
+        PoolOrder::Cancel(pool) => may_fill(node, pool)?,
+        PoolOrder::Status | PoolOrder::Rebalance => {}
     }
     let drain = |pool, drain| PoolChange::Drain {
         pool,

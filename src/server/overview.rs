@@ -229,6 +229,10 @@ impl Deployment for Overview {
         Box::pin(async move { homes::may_drain(&node, pool).await })
     }
 
+    fn may_fill(&self, pool: u16) -> Result<(), String> {
+        homes::may_fill(&self.node, pool)
+    }
+
     fn busy(&self) -> Asked<Vec<Busy>> {
         let mut busy = vec![(self.node.formed.me, self.node.busy())];
         let colleagues = self.node.colleagues.clone();

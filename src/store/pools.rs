@@ -51,6 +51,18 @@ impl Map {
         self.homes.iter().any(uses) || self.homes.is_empty() && pool == 0
     }
 
+    /// Whether this process was started with all pools in which anything can be.
+    pub(crate) fn is_whole(&self) -> bool {
+        let has = |pool: u16| {
+            self.sets
+                .get(usize::from(pool))
+                .is_some_and(|sets| !sets.is_empty())
+        };
+        self.homes
+            .iter()
+            .all(|home| has(home.pool) && home.from.is_none_or(has))
+    }
+
     /// Where a key is.
     pub(crate) fn site(&self, location: &Location) -> Option<Site> {
         let home = self.home(location.slot);

@@ -189,10 +189,11 @@ impl Store {
 
     /// Whether every set that is used has enough drives to write.
     pub fn writable(&self) -> bool {
-        self.pools.used(&self.sets).iter().all(|set| {
+        let takes = |set: &Arc<ErasureSet>| {
             let geometry = set.geometry(types::StorageClass::Standard);
             set.writable() >= geometry.write_quorum()
-        })
+        };
+        self.pools.map().is_whole() && self.pools.used(&self.sets).iter().all(takes)
     }
 
     /// Where an object is, as far as can be told without its holder.

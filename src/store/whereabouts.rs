@@ -24,6 +24,7 @@ const LOOKS_MAX: usize = 20;
 /// How long a list waits for a ledger that may have no majority.
 const LEDGER_WAIT: Duration = Duration::from_millis(500);
 const MOVES: Error = Error::Unavailable("keys move between pools");
+const LEFT_OUT: Error = Error::Unavailable("this node was started without a pool that is in use");
 
 /// Fails with [`FENCED`] if a read quorum knows of a newer grant.
 async fn confirm(set: &Arc<ErasureSet>, fence: Fence) -> Result<(), Error> {
@@ -88,6 +89,9 @@ impl Store {
     {
         for _ in 0..LOOKS_MAX {
             let map = self.pools.map();
+            if !map.is_whole() {
+                return Err(LEFT_OUT);
+            }
             let page = list(self.pools.used(&self.sets)).await;
             match self.confirm_homes().await {
                 Ok(()) if self.pools.is_still(&map) => return page,

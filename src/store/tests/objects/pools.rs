@@ -107,6 +107,19 @@ async fn keys_live_where_their_slot_is_at_home() {
     assert!(names(&store).await.is_empty());
 }
 
+/// Fails if it lists what it has: a bucket would seem empty.
+#[tokio::test(start_paused = true)]
+async fn a_process_that_lacks_a_pool_in_use_lists_nothing() {
+    let pools = Pools::new();
+    let store = Store::new(deployment(), vec![pools.0[0].set(0)], Arc::new(Nobody));
+    grant(&store, 1);
+    let request = list_of("", None, 7);
+    assert!(store.list(&request).await.is_ok() && store.writable());
+    store.set_homes(&homes());
+    let listed = store.list(&request).await;
+    assert!(matches!(listed, Err(Error::Unavailable(_))) && !store.writable());
+}
+
 #[tokio::test(start_paused = true)]
 async fn versions_and_uploads_stay_with_their_key() {
     let pools = Pools::new();
