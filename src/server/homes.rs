@@ -1,6 +1,6 @@
 //! Where slots are at home, and how their keys get there (decision 0010).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +138,7 @@ pub(crate) async fn keep(
 ) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut next = Instant::now();
+    let (mut next, mut turned) = (Instant::now(), BTreeSet::new());
     loop {
         ticks.tick().await;
         let state = ledger.view();
@@ -149,7 +149,7 @@ pub(crate) async fn keep(
         if (state.pools.uneven || !state.pools.homes.is_empty()) && ledger.leads() {
             let rooms = rooms_in_use(&formed, &drives(), &state, &inventory.borrow());
             if let Some(rooms) = rooms {
-                report(give_homes(&ledger, &state.pools, &rooms).await);
+                report(give_homes(&ledger, &state.pools, &rooms, &mut turned).await);
             }
         }
         if store.moves() && Instant::now() >= next {
@@ -233,12 +233,49 @@ fn report(done: Result<(), ProposeError>) {
     }
 }
 
+/// The slots that are on their way to a pool which is nearly full or being emptied, and the pools that they come from, if those have
+/// room to spare. Such a move might never end, and its slots take no new keys meanwhile. Those that have `turned`
+/// do not again for room: where neither pool has enough, they would go to and fro.
+fn stranded(pools: &Pools, rooms: &[Room], turned: &BTreeSet<u16>) -> Vec<(u16, u16)> {
+    let room = |pool: u16| rooms.get(usize::from(pool));
+    let is_roomy = |room: &Room| room.free > 2 * (room.total / NEARLY_FULL);
+    let turns = |(slot, from): &(u16, u16)| {
+        let is_closed = |pool: &u16| {
+            pools.drained.contains(pool)
+                || !turned.contains(slot) && room(*pool).is_some_and(is_full)
+        };
+        pools.homes.get(usize::from(*slot)).is_some_and(is_closed)
+            && room(*from).is_some_and(is_roomy)
+    };
+    let moves = pools.moves.iter().map(|(slot, from)| (*slot, *from));
+    moves.filter(turns).collect()
+}
+
+fn is_full(room: &Room) -> bool {
+    room.free < room.total / NEARLY_FULL
+}
+
 /// Gives homes anew if that is asked for, or a pool is nearly full while others are not.
-async fn give_homes(ledger: &Ledger, pools: &Pools, rooms: &[Room]) -> Result<(), ProposeError> {
-    let is_full = rooms
-        .iter()
-        .any(|room| room.free < room.total / NEARLY_FULL);
-    if !(pools.uneven || is_full && pools.moves.is_empty()) {
+async fn give_homes(
+    ledger: &Ledger,
+    pools: &Pools,
+    rooms: &[Room],
+    turned: &mut BTreeSet<u16>,
+) -> Result<(), ProposeError> {
+    turned.retain(|slot| pools.moves.contains_key(slot));
+    let (slots, balanced) = (stranded(pools, rooms, turned), false);
+    if !slots.is_empty() {
+        tracing::warn!(
+            slots = slots.len(),
+            "slots turn back: their new pool is full, or being emptied"
+        );
+        let mut now = slots.iter().map(|(slot, _)| *slot).collect();
+        let change = PoolChange::Move { slots, balanced };
+        ledger.propose(Command::Pools(change)).await?;
+        turned.append(&mut now);
+        return Ok(());
+    }
+    if !(pools.uneven || rooms.iter().any(is_full) && pools.moves.is_empty()) {
         return Ok(());
     }
     let moving: Vec<Slot> = pools.moves.keys().copied().map(Slot::new).collect();
@@ -259,4 +296,32 @@ async fn give_homes(ledger: &Ledger, pools: &Pools, rooms: &[Room]) -> Result<()
         tracing::info!(slots = count, "slots move to other pools");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_turns_back_only_to_a_pool_with_room_to_spare() {
+        let pools = Pools {
+            homes: vec![1, 2, 1],
+            moves: BTreeMap::from([(0, 0), (1, 0)]),
+            drained: [2].into(),
+            ..Pools::default()
+        };
+        let turning = |free: [u64; 2], turned: &[u16]| {
+            let rooms = free.map(|free| Room {
+                total: 100,
+                free,
+                stored: 0,
+            });
+            let rooms = [&rooms[..], &[Room::default()]].concat();
+            stranded(&pools, &rooms, &turned.iter().copied().collect())
+        };
+        assert_eq!(turning([50, 5], &[]), [(1, 0)]);
+        assert_eq!(turning([50, 4], &[]), [(0, 0), (1, 0)]);
+        assert_eq!(turning([50, 4], &[0, 1]), [(1, 0)]);
+        assert_eq!(turning([10, 4], &[]), []);
+    }
 }
