@@ -21,6 +21,7 @@ mod ties;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -79,6 +80,8 @@ pub(crate) struct Gate {
     founder: OnceLock<Arc<Founder>>,
     /// By what others are known once there is a ledger.
     root: OnceLock<Arc<RootKey>>,
+    /// Whether root may have changed unbeknown to this process. Whoever knows an old one must not get the secret.
+    is_behind: AtomicBool,
     /// What serves other nodes, and how they know this one.
     host: OnceLock<(Arc<Host>, Credentials)>,
     mismatches: Mismatches,
@@ -93,13 +96,16 @@ impl Gate {
             joining: peer::join_server_config(JOIN_ALPN)?,
             founder: OnceLock::new(),
             root: OnceLock::new(),
+            is_behind: AtomicBool::new(false),
             host: OnceLock::new(),
             mismatches: Mismatches::default(),
         }))
     }
 
-    /// Answers nodes that ask what the deployment is, from now on.
-    fn meet(&self, founder: Arc<Founder>) {
+    /// Answers nodes that ask what the deployment is, from now on. If it `had_ledger`, the secret is kept back until
+    /// [`caught_up`](Self::caught_up).
+    fn meet(&self, founder: Arc<Founder>, had_ledger: bool) {
+        self.is_behind.store(had_ledger, Ordering::Release);
         // A process is started once.
         let _ = self.founder.set(founder);
     }
@@ -108,6 +114,11 @@ impl Gate {
     /// must not give the secret away.
     fn know(&self, root: RootKey) {
         let _ = self.root.set(Arc::new(root));
+    }
+
+    /// The ledger here has a root, and it is the newest that can be learned.
+    fn caught_up(&self) {
+        self.is_behind.store(false, Ordering::Release);
     }
 
     /// Lets in the nodes that know the secret from which the seed comes, and goes to them.
@@ -143,7 +154,9 @@ impl Entrance for Gate {
         if let Some((host, _)) = host {
             return Box::pin(Arc::clone(host).serve(stream));
         }
-        let (founder, root) = (self.founder.get().cloned(), self.root.get().cloned());
+        let founder = self.founder.get().cloned();
+        let may_tell = !self.is_behind.load(Ordering::Acquire);
+        let root = self.root.get().cloned();
         Box::pin(async move {
             let Some(founder) = founder else { return };
             let root = match root {
@@ -154,7 +167,7 @@ impl Entrance for Gate {
             let answering = Arc::clone(&founder);
             let answer = async |letter: Vec<u8>| {
                 // A promise is written to the disks.
-                let answer = spawn_blocking(move || answering.answer(&letter)).await;
+                let answer = spawn_blocking(move || answering.answer(&letter, may_tell)).await;
                 answer.unwrap_or_default()
             };
             if let Err(error) = peer::join::host(stream, key, answer).await {

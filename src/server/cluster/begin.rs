@@ -91,7 +91,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
     let place = Place::new(config, here, noted.map_err(|_| FormError::Interrupted)?);
     let looked = look_at(&place).await?;
     let founder = Arc::new(founder(&place, root, &looked).await?);
-    gate.meet(Arc::clone(&founder));
+    gate.meet(Arc::clone(&founder), place.layout.changes > 0);
     let (place, formed) = found(config, gate, place, &founder, looked).await?;
     let (place, formed) = (Arc::new(place), Arc::new(formed));
 
@@ -109,7 +109,7 @@ pub(crate) async fn begin(config: &Config, gate: &Arc<Gate>) -> Result<Begun, Cl
         Service::Ledger,
         Arc::new(LedgerAnswers(Arc::clone(&ledger))),
     );
-    wait_for_ledger(&place, &ledger, &members).await;
+    wait_for_ledger(gate, &place, &ledger, &members).await;
     // Now most nodes are there, whenever they started.
     hear_from(
         &formed,
@@ -395,11 +395,16 @@ async fn open_ledger(
     Ok(opened.await.map_err(|error| intent::blame(formed, error))?)
 }
 
-/// Waits for a majority of the nodes.
-async fn wait_for_ledger(place: &Place, ledger: &Ledger, members: &Members) {
+/// Waits for a majority of the nodes. If none comes, those that ask for the secret may be needed for one: they are known
+/// by what this node has.
+async fn wait_for_ledger(gate: &Gate, place: &Place, ledger: &Ledger, members: &Members) {
     while let Err(error) = ledger.ready(LEDGER_WAIT).await {
         let living: BTreeSet<NodeId> = members.living().map(|member| member.node).collect();
         let silent = addresses(&place.nodes, |node| !living.contains(node));
         tracing::warn!(%error, silent, "waiting for a majority of the nodes");
+        if ledger.view().root.is_some() {
+            gate.caught_up();
+        }
     }
+    gate.caught_up();
 }

@@ -135,10 +135,16 @@ impl Founder {
         }
     }
 
-    /// Answers another node. What is promised is durable before the answer leaves.
-    pub(crate) fn answer(&self, letter: &[u8]) -> Vec<u8> {
+    /// Answers another node. What is promised is durable before the answer leaves. Unless it `may_tell` the secret, it says only
+    /// that there is a deployment.
+    pub(crate) fn answer(&self, letter: &[u8], may_tell: bool) -> Vec<u8> {
         let answer = match serde_json::from_slice::<Letter>(letter) {
-            Ok(letter) => self.reply(letter),
+            Ok(letter) => match self.reply(letter) {
+                Answer::Founded(founding) if !may_tell => {
+                    Answer::Belongs(founding.deployment().to_bytes())
+                }
+                answer => answer,
+            },
             Err(error) => {
                 tracing::warn!(%error, "a message of a node that joins cannot be read");
                 Answer::Unknown
@@ -222,8 +228,8 @@ impl Founder {
             }
             if patience.is_over() {
                 for (node, deployment) in &belonging {
-                    tracing::error!(
-                        "node {node} has drives of deployment {deployment}, and cannot take this one in: no other is founded while it runs"
+                    tracing::warn!(
+                        "node {node} has drives of deployment {deployment}, and cannot take this one in yet: no other is founded while it runs"
                     );
                 }
                 let answer = |node: &NodeId| *node == self.me || heard.answered.contains(node);
