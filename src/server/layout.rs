@@ -154,8 +154,9 @@ impl Layout {
             }
         }
         let stays = self.pools.iter().filter(|(_, lot)| !lot.left);
-        if found.iter().all(Option::is_none) && stays.clone().count() == found.len() {
-            // All nodes moved to other addresses.
+        let is_found = |(number, _): (&u16, &Lot)| found.contains(&Some(*number));
+        if !stays.clone().any(is_found) && stays.clone().count() == found.len() {
+            // All nodes moved to other addresses, be it to those of nodes that have left.
             found = stays.map(|(number, _)| Some(*number)).collect();
         }
         found
@@ -361,6 +362,16 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(from_note(&flipped).is_none_or(|read| read == layout));
         }
+    }
+
+    #[test]
+    fn nodes_may_take_the_addresses_of_those_that_have_left() {
+        let (old, new) = ("http://{a...b}/d", "http://{c...d}/d");
+        let mut layout = Layout::default();
+        for drives in [old, &format!("{old} {new}"), new] {
+            layout = layout.with(&layout.number(&config(drives)), |_| true);
+        }
+        assert_eq!(told(&layout.number(&config(old))), "1:3,4 3=a 4=b");
     }
 
     #[test]
