@@ -21,6 +21,8 @@ pub enum AnswerBody {
     Whole(Option<Bytes>),
     /// So many bytes to come, and the request that they answer.
     Stream(u64, BoxStream<'static, Result<Bytes, store::Error>>, Span),
+    /// Nobody knows yet how many.
+    Open(BoxStream<'static, Result<Bytes, BodyError>>),
 }
 
 impl Body for AnswerBody {
@@ -33,6 +35,7 @@ impl Body for AnswerBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match self.get_mut() {
             Self::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Open(stream) => Pin::new(stream).poll_next(context).map_ok(Frame::data),
             Self::Stream(left, stream, span) => {
                 let _request = span.enter();
                 match Pin::new(stream).poll_next(context) {
@@ -58,6 +61,7 @@ impl Body for AnswerBody {
         match self {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Stream(left, ..) => *left == 0,
+            Self::Open(_) => false,
         }
     }
 
@@ -68,6 +72,7 @@ impl Body for AnswerBody {
                 SizeHint::with_exact(u64::try_from(len).unwrap_or(u64::MAX))
             }
             Self::Stream(left, ..) => SizeHint::with_exact(*left),
+            Self::Open(_) => SizeHint::default(),
         }
     }
 }
@@ -115,6 +120,23 @@ impl Answer {
     ) -> Self {
         *self.response.body_mut() = AnswerBody::Stream(len, stream, Span::current());
         self
+    }
+
+    /// The same answer with a stream whose length is not known.
+    pub(crate) fn with_open_end(
+        mut self,
+        stream: BoxStream<'static, Result<Bytes, BodyError>>,
+    ) -> Self {
+        *self.response.body_mut() = AnswerBody::Open(stream);
+        self
+    }
+
+    /// The document that it has in hand, without status and headers.
+    pub(crate) fn into_document(self) -> Bytes {
+        match self.response.into_body() {
+            AnswerBody::Whole(Some(document)) => document,
+            _ => Bytes::new(),
+        }
     }
 
     /// Adds a header; a value that no header can hold is left out.

@@ -24,6 +24,7 @@ use types::{BucketId, BucketName, Timestamp, VersionId};
 
 use crate::answer::{Answer, AnswerBody};
 use crate::body::{Arrival, Crowded, RequestBody};
+use crate::late::in_time;
 use crate::policy::{self, Granted, Version};
 use crate::quota::Quotas;
 use crate::route::needed;
@@ -221,16 +222,20 @@ impl Door {
 
     /// Answers one request. Dropping the future abandons what was not yet ordered; a commit on
     /// its way goes on.
-    pub fn call(
-        &self,
+    pub fn call<'d>(
+        self: &'d Arc<Self>,
         request: Request<Incoming>,
         caller: Caller,
-    ) -> BoxFuture<'_, Response<AnswerBody>> {
+    ) -> BoxFuture<'d, Response<AnswerBody>> {
         // Boxed, to be compiled here and not by whoever calls: all of S3 is in it.
         Box::pin(self.serve(request, caller))
     }
 
-    async fn serve(&self, request: Request<Incoming>, caller: Caller) -> Response<AnswerBody> {
+    async fn serve(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        caller: Caller,
+    ) -> Response<AnswerBody> {
         let (head, incoming) = request.into_parts();
         let request_id = request_id();
         let span = tracing::info_span!("request", request_id);
@@ -268,7 +273,7 @@ impl Door {
     }
 
     async fn answer(
-        &self,
+        self: &Arc<Self>,
         head: &Parts,
         caller: Caller,
         (incoming, arrival): (Incoming, &Arrival),
@@ -379,7 +384,11 @@ impl Door {
         Ok(())
     }
 
-    async fn act(&self, op: Op, call: Call) -> Result<Answer, S3Error> {
+    async fn act(
+        self: &Arc<Self>,
+        op: Op,
+        call: Call,
+    ) -> Result<Answer, S3Error> {
         match op {
             Op::ListBuckets(op) => bucket::list(self, &op, &call),
             Op::CreateBucket(op) => bucket::create(self, op, call).await,
@@ -412,7 +421,10 @@ impl Door {
             Op::HeadObject(op) => object::head(self, &op, &call).await,
             Op::PutObject(op) => object::put(self, op, call).await,
             Op::DeleteObject(op) => object::delete(self, &op, &call).await,
-            Op::CopyObject(op) => copy::object(self, &op, &call).await,
+            Op::CopyObject(op) => {
+                let door = Arc::clone(self);
+                in_time(async move { copy::object(&door, &op, &call).await }).await
+            }
             Op::GetObjectAttributes(op) => attributes::get(self, &op, &call).await,
             Op::GetObjectTagging(op) => tagging::get(self, &op, &call).await,
             Op::PutObjectTagging(op) => tagging::put(self, &op, &call).await,
@@ -424,7 +436,10 @@ impl Door {
             Op::ListParts(op) => multipart::list_parts(self, &op, &call).await,
             Op::CompleteMultipartUpload(op) => multipart::complete(self, &op, call).await,
             Op::ListMultipartUploads(op) => uploads::list(self, &op, &call).await,
-            Op::UploadPartCopy(op) => copy::part(self, &op, &call).await,
+            Op::UploadPartCopy(op) => {
+                let door = Arc::clone(self);
+                in_time(async move { copy::part(&door, &op, &call).await }).await
+            }
             Op::AbortMultipartUpload(op) => multipart::abort(self, &op, &call).await,
             Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
         }

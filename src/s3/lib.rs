@@ -13,6 +13,7 @@ mod decrypt;
 mod door;
 mod error;
 mod form;
+mod late;
 mod list;
 mod multipart;
 mod object;

@@ -58,7 +58,7 @@ impl Turns {
 
 /// Admits requests, and passes them to the door.
 pub(crate) struct S3Service {
-    door: Door,
+    door: Arc<Door>,
     metrics: Arc<Metrics>,
     turns: Arc<Semaphore>,
     wait: Duration,
@@ -76,7 +76,7 @@ impl S3Service {
     ) -> Self {
         turns.set(limits.requests_max);
         Self {
-            door,
+            door: Arc::new(door),
             metrics,
             turns: Arc::clone(&turns.free),
             wait: limits.request_wait,

@@ -18,6 +18,9 @@ pub struct Document {
 }
 
 impl Document {
+    /// What every document begins with.
+    pub const DECLARATION: &'static str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+
     /// A document in S3's namespace.
     pub fn new(root: &'static str) -> Self {
         Self::of(NAMESPACE, root)
@@ -41,7 +44,8 @@ impl Document {
 
     fn begun(root: &'static str) -> Self {
         let mut out = String::with_capacity(256);
-        out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<");
+        out.push_str(Self::DECLARATION);
+        out.push('<');
         out.push_str(root);
         Self { out, root }
     }
