@@ -215,11 +215,12 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     let mut written = written.map_err(of_write)?;
     room.fill();
     body.catch_up(written.version).await?;
+    let modified = store::Body::ended(&body).unwrap_or(call.now);
     let lock = lock.as_ref();
     sealing::open_sums(lock, &mut written.checksums)?;
     let checksum = written.checksums.iter().find_map(shown);
     let etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
-    let document = s3wire::copy_object_result(etag, call.now, checksum.as_ref());
+    let document = s3wire::copy_object_result(etag, modified, checksum.as_ref());
     let answer = sealing::with_lock(with_source(document, source.version), lock);
     let versioned = bucket.versioning != ledger::Versioning::Off;
     Ok(with_version(answer, versioned, written.version))

@@ -60,6 +60,12 @@ pub trait Body: Send {
         Etag::Md5(md5)
     }
 
+    /// When the last byte came, once it has, if that is later than the write began. A version is dated by it: else a slow one
+    /// would look older than those that it replaces.
+    fn ended(&self) -> Option<Timestamp> {
+        None
+    }
+
     /// Called after the last byte: checks what was announced (digests, signatures, trailers) and
     /// says what the version keeps. Extents are filled in by the store.
     fn finish(&mut self, md5: [u8; 16]) -> Result<Properties, Self::Error>;

@@ -252,7 +252,7 @@ impl Store {
             expect: &put.expect,
             etag: content.etag,
             class: put.class,
-            now: put.now,
+            now: body.ended().unwrap_or(put.now),
             properties: &properties,
         };
         if let Some(_stay) = self.stay(set, spot.slot) {

@@ -6,11 +6,11 @@ use md5::{Digest, Md5};
 use s3wire::S3Error;
 use seal::{DataKey, Envelope, Kind, OuterKey, Place, Run, Salt};
 use store::{Body, Properties};
-use types::{BucketId, Etag, VersionId};
+use types::{BucketId, Etag, Timestamp, VersionId};
 
 use super::plain::Plain;
 use super::{At, Lock, halves, random};
-use crate::door::Door;
+use crate::door::{Door, now};
 use crate::error::of_store;
 
 /// A body on its way into the store: encrypted, if there is a key.
@@ -20,6 +20,7 @@ pub(crate) struct Sealing<'a, B> {
     body: B,
     size: u64,
     with: Option<With<'a>>,
+    ended: Option<Timestamp>,
 }
 
 struct With<'a> {
@@ -57,6 +58,7 @@ impl<'a, B: Body> Sealing<'a, B> {
             return Ok(Self {
                 door,
                 at,
+                ended: None,
                 body,
                 size,
                 with,
@@ -83,6 +85,7 @@ impl<'a, B: Body> Sealing<'a, B> {
         Ok(Self {
             door,
             at,
+            ended: None,
             body,
             size: seal::sealed_len(size),
             with: Some(with),
@@ -163,7 +166,12 @@ impl<B: Body<Error = S3Error>> Body for Sealing<'_, B> {
         self.door.veil.hide(place, Etag::Md5(md5))
     }
 
+    fn ended(&self) -> Option<Timestamp> {
+        self.ended
+    }
+
     fn finish(&mut self, md5: [u8; 16]) -> Result<Properties, S3Error> {
+        self.ended = Some(now());
         let Some(with) = &mut self.with else {
             return self.body.finish(md5);
         };
