@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::body::{BodyHeaders, Speaks};
+use crate::checksum::{ChecksumAlgorithm, Checksummer};
 use crate::customer::CustomerKeys;
 use crate::encryption::Encryption;
 use crate::error::{ErrorCode, S3Error};
@@ -110,7 +111,8 @@ impl Head<'_> {
 /// Presigned requests may carry `x-amz-*` headers in the query, where the signature covers them
 /// (S3 API Reference, "Authenticating requests: using query parameters"). A header of the same
 /// name goes first. `x-amz-sdk-checksum-algorithm` is left there: signers add it to URLs whose
-/// body they do not know yet.
+/// body they do not know yet. So is the checksum of no bytes, which the SDK for JavaScript adds to
+/// those by default.
 pub fn with_hoisted<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, HeaderMap> {
     const OF_SIGNATURE: [&str; 8] = [
         "x-amz-algorithm",
@@ -129,6 +131,10 @@ pub fn with_hoisted<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Header
     for (name, value) in query.pairs() {
         let lower = name.to_ascii_lowercase();
         if !lower.starts_with("x-amz-") || OF_SIGNATURE.contains(&lower.as_str()) {
+            continue;
+        }
+        let of_nothing = |algorithm| Checksummer::new(algorithm).finish().to_base64();
+        if ChecksumAlgorithm::of_header(&lower).is_some_and(|named| of_nothing(named) == *value) {
             continue;
         }
         let (Ok(name), Ok(value)) = (
