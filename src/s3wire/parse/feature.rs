@@ -23,6 +23,8 @@ pub enum Feature {
     ForceDelete,
     /// Conditions of directory buckets on a delete, which must not be ignored.
     DeleteCondition,
+    /// A checksum that is not computed here, and so would not be compared.
+    Checksum,
 }
 
 impl Feature {
@@ -36,6 +38,7 @@ impl Feature {
             Self::Extract => "Extraction of archives",
             Self::ForceDelete => "Forced deletion of a bucket",
             Self::DeleteCondition => "A condition on time or size of a deletion",
+            Self::Checksum => "A checksum other than CRC32, CRC32C, CRC64NVME, SHA1 and SHA256",
         })
     }
 
@@ -70,6 +73,8 @@ impl Feature {
             "website-redirect-location" => Some(Self::WebsiteRedirect),
             "write-offset-bytes" => Some(Self::Append),
             "if-match-last-modified-time" | "if-match-size" => Some(Self::DeleteCondition),
+            "checksum-md5" | "checksum-sha512" => Some(Self::Checksum),
+            _ if name.starts_with("checksum-xxhash") => Some(Self::Checksum),
             _ => None,
         }
     }
