@@ -11,8 +11,8 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use s3wire::{
-    BodyChecksum, BodyHeaders, Checksum, ChecksumType, Checksummer, ChunkEvent, ChunkedDecoder,
-    ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
+    BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, ChecksumType, Checksummer, ChunkEvent,
+    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
 };
 use sha2::{Digest, Sha256};
 use store::{INLINE_MAX, Properties};
@@ -185,6 +185,12 @@ impl RequestBody {
             .map(|checksum| Checksummer::new(checksum.algorithm()));
         let file = Box::new(file);
         self.framed = Framed::File { file, ahead };
+    }
+
+    /// Has a checksum made and kept, if none was announced.
+    pub(crate) fn sum_by(&mut self, algorithm: ChecksumAlgorithm) {
+        self.checksummer
+            .get_or_insert_with(|| Checksummer::new(algorithm));
     }
 
     /// The bytes that will come, decoded.
@@ -422,8 +428,7 @@ pub(crate) fn kept(checksum: &ObjectChecksum) -> store::Checksum {
 }
 
 /// A checksum algorithm as the store names it.
-pub(crate) fn kind_of(algorithm: s3wire::ChecksumAlgorithm) -> store::ChecksumKind {
-    use s3wire::ChecksumAlgorithm;
+pub(crate) fn kind_of(algorithm: ChecksumAlgorithm) -> store::ChecksumKind {
     use store::ChecksumKind;
     match algorithm {
         ChecksumAlgorithm::Crc32 => ChecksumKind::Crc32,
@@ -435,8 +440,7 @@ pub(crate) fn kind_of(algorithm: s3wire::ChecksumAlgorithm) -> store::ChecksumKi
 }
 
 /// The algorithm of a checksum that the store keeps.
-pub(crate) fn algorithm_of(kind: store::ChecksumKind) -> s3wire::ChecksumAlgorithm {
-    use s3wire::ChecksumAlgorithm;
+pub(crate) fn algorithm_of(kind: store::ChecksumKind) -> ChecksumAlgorithm {
     use store::ChecksumKind;
     match kind {
         ChecksumKind::Crc32 => ChecksumAlgorithm::Crc32,

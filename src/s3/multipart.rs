@@ -108,13 +108,14 @@ pub(crate) async fn create(
     Ok(answer)
 }
 
-/// Fails unless a part brings the checksum that its upload asks for.
+/// Fails unless a part brings the checksum that its upload asks for. For one over the whole object it need bring none.
 fn check_wanted(upload: &Upload, call: &Call) -> Result<(), S3Error> {
     let Some(wanted) = wanted(upload) else {
         return Ok(());
     };
     let brought = call.checksum().map(s3wire::BodyChecksum::algorithm);
-    if brought == Some(wanted.algorithm) {
+    let is_spared = brought.is_none() && wanted.kind == ChecksumType::FullObject;
+    if brought == Some(wanted.algorithm) || is_spared {
         return Ok(());
     }
     Err(S3Error::request(format!(
@@ -170,7 +171,10 @@ pub(crate) async fn upload_part(
     let now = call.now;
     let at = (bucket, &op.key);
     let mut lock = lock_of(door, at, &call, &upload).await?;
-    let body = call.body(Properties::default())?;
+    let mut body = call.body(Properties::default())?;
+    if let Some(wanted) = wanted(&upload) {
+        body.sum_by(wanted.algorithm);
+    }
     if body.size() > PART_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
