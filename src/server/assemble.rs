@@ -30,6 +30,7 @@ use crate::begun::{Begun, alone};
 use crate::cluster::{self, ClusterError, Gate, Ties, drive_fact};
 use crate::colleagues::Colleagues;
 use crate::config::{self, Config, Guests, Secret, whoami};
+use crate::cors::Cors;
 use crate::ears::Ears;
 use crate::follow::Sources;
 use crate::form::{FormError, keep_notes, last_notes};
@@ -276,7 +277,7 @@ async fn begin(config: &Config, gate: Option<&Arc<Gate>>) -> Result<(Begun, Arc<
     Ok((begun, keyring))
 }
 
-type Site = Administration<Front<ThisNode, S3Service>>;
+type Site = Cors<Administration<Front<ThisNode, S3Service>>>;
 
 /// What clients meet: the admin API, probes, metrics, and S3. Its second part is to follow the settings.
 fn front(
@@ -338,7 +339,9 @@ fn front(
         let operation = |extensions: &Extensions| extensions.get::<Served>()?.operation;
         let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
         let front = Front::new(node, metrics, config.metrics, s3, operation);
-        Administration::new(admin, tokens, front, watches)
+        let inner = Administration::new(admin, tokens, front, watches);
+        let origins = config.origins.clone();
+        Cors { origins, inner }
     });
     let seen = Witness::new(config.trust.proxies.clone(), Arc::clone(&tuned), told);
     (seen, tuned)

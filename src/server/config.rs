@@ -19,6 +19,7 @@ mod ldap;
 mod names;
 mod nodes;
 mod openid;
+mod origins;
 mod plugin;
 mod settings;
 mod trust;
@@ -44,6 +45,7 @@ use flags::Flags;
 pub use guests::Guests;
 pub use keys::ObjectKeys;
 pub use nodes::{Endpoint, NodeAddress, Scheme};
+pub use origins::Origins;
 use settings::{Setting, Settings};
 pub use trust::Trust;
 pub use tuning::Told;
@@ -76,6 +78,8 @@ pub struct Config {
     pub region: Option<String>,
     /// Names under which buckets are sub-domains, in lower case.
     pub domains: Vec<String>,
+    /// Whose pages browsers may let talk to it.
+    pub origins: Origins,
     /// Bounds of the door.
     pub limits: Limits,
     /// What is printed, and how.
@@ -193,6 +197,7 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
         dev,
         region: region(settings)?,
         domains: domains(settings)?,
+        origins: Origins::read(settings, &mut warnings),
         limits: limits(flags, settings)?,
         output: output(flags, settings)?,
         metrics: metrics_access(settings)?,

@@ -14,6 +14,7 @@ mod cluster;
 mod colleagues;
 mod commands;
 mod config;
+mod cors;
 mod demand;
 mod ears;
 #[cfg(test)]
@@ -68,8 +69,8 @@ pub use commands::{CommandError, run};
 pub use config::{
     Acme, Address, Banner, CertificateFiles, Certs, Command, Config, Contact, Credential, Endpoint,
     Environment, Error as ConfigError, Guests, Limits, LogFormat, MetricsAccess, NodeAddress,
-    ObjectKeys, Output, Pool, PoolOrder, ProcessEnvironment, Scheme, Secret, SecretBytes, Tls,
-    Told, Trust, Webhook, Webhooks, read, whoami,
+    ObjectKeys, Origins, Output, Pool, PoolOrder, ProcessEnvironment, Scheme, Secret, SecretBytes,
+    Tls, Told, Trust, Webhook, Webhooks, read, whoami,
 };
 pub use form::{FormError, MissingKey, SecretError};
 pub use intent::IntentError;
