@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use access::{Access, Asker, Caller, Identified, Served};
 use auth::{Action, Context, Endpoint, Identity, RequestView, Resource, Verified};
 use futures_util::future::BoxFuture;
-use http::header::{CONNECTION, EXPECT, HeaderName, SERVER};
+use http::header::{CONNECTION, EXPECT, HOST, HeaderName, SERVER};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -304,7 +304,7 @@ impl Door {
             .await?;
         let (asker, state) = (Arc::clone(&call.asker), Arc::clone(&call.state));
         let bucket = op.bucket().cloned();
-        let done = self.act(op, call).await;
+        let done = self.act(op, call, || url_of(head, caller)).await;
         done.map_err(|error| policy::missing(&asker, &state, bucket, error))
     }
 
@@ -388,6 +388,7 @@ impl Door {
         self: &Arc<Self>,
         op: Op,
         call: Call,
+        url: impl FnOnce() -> String,
     ) -> Result<Answer, S3Error> {
         match op {
             Op::ListBuckets(op) => bucket::list(self, &op, &call),
@@ -434,7 +435,7 @@ impl Door {
             Op::CreateMultipartUpload(op) => multipart::create(self, op, &call).await,
             Op::UploadPart(op) => multipart::upload_part(self, &op, call).await,
             Op::ListParts(op) => multipart::list_parts(self, &op, &call).await,
-            Op::CompleteMultipartUpload(op) => multipart::complete(self, &op, call).await,
+            Op::CompleteMultipartUpload(op) => multipart::complete(self, &op, call, &url()).await,
             Op::ListMultipartUploads(op) => uploads::list(self, &op, &call).await,
             Op::UploadPartCopy(op) => {
                 let door = Arc::clone(self);
@@ -460,6 +461,13 @@ impl Door {
         }
         answer
     }
+}
+
+/// What a request is for, as its client named it, without the query.
+pub(crate) fn url_of(head: &Parts, caller: Caller) -> String {
+    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let scheme = if caller.secure { "https" } else { "http" };
+    format!("{scheme}://{}{}", host.unwrap_or_default(), head.uri.path())
 }
 
 /// Sixteen hexadecimal digits, as S3's ids look.

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use access::{Caller, Served};
 use auth::encoded;
 use bytes::{Buf, BytesMut};
-use http::header::{HOST, LOCATION};
+use http::header::LOCATION;
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 use hyper::body::Incoming;
@@ -18,7 +18,7 @@ use types::{BucketName, Etag};
 
 use crate::answer::Answer;
 use crate::body::{Arrival, RequestBody};
-use crate::door::{Door, now};
+use crate::door::{Door, now, url_of};
 use crate::object;
 
 /// A form up to this size is read before it is stored, so that fields may follow its file, as buttons do.
@@ -67,10 +67,7 @@ pub(crate) async fn post(
     check_length(file.size(), &lengths)?;
     body.narrow(file, ahead.freeze(), &promised);
     let (answer, etag) = object::write(door, op, &call, body).await?;
-    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
-    let scheme = if caller.secure { "https" } else { "http" };
-    let location = format!("{scheme}://{}{}", host.unwrap_or_default(), head.uri);
-    Ok(success(answer, &form, bucket, etag, &location))
+    Ok(success(answer, &form, bucket, etag, &url_of(&head, caller)))
 }
 
 fn as_put(door: &Door, head: &Parts, form: &Form) -> Result<(Parts, Request), S3Error> {

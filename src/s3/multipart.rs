@@ -11,7 +11,7 @@ use store::{
     ChecksumForm, Complete, Extent, NewUpload, Part, Properties, PutPart, Upload, WantedChecksum,
     WriteError, Written,
 };
-use types::{BucketId, BucketName, Etag, ObjectKey, Order, Timestamp, VersionId};
+use types::{BucketId, Etag, ObjectKey, Order, Timestamp, VersionId};
 
 use crate::answer::Answer;
 use crate::body::{algorithm_of, kept, kind_of};
@@ -251,6 +251,7 @@ pub(crate) async fn complete(
     door: &Door,
     op: &CompleteMultipartUpload,
     call: Call,
+    url: &str,
 ) -> Result<Answer, S3Error> {
     let bucket = call.bucket(&op.bucket)?;
     let _pass = door.store.enter(bucket.id());
@@ -313,7 +314,7 @@ pub(crate) async fn complete(
     sealing::open_sums(lock.as_ref(), &mut written.checksums)?;
     written.etag = sealing::shown(door, (bucket.id(), op.key.as_str()), written.etag);
     let versioned = bucket.versioning != ledger::Versioning::Off;
-    let answer = completed(&op.bucket, &op.key, &written, versioned);
+    let answer = completed(op, url, &written, versioned);
     Ok(sealing::with_lock(answer, lock.as_ref()))
 }
 
@@ -381,12 +382,17 @@ async fn parts_of(
     Ok((upload, parts))
 }
 
-fn completed(bucket: &BucketName, key: &ObjectKey, written: &Written, versioned: bool) -> Answer {
+fn completed(
+    op: &CompleteMultipartUpload,
+    url: &str,
+    written: &Written,
+    versioned: bool,
+) -> Answer {
     let checksum = written.checksums.iter().find_map(shown);
     let document = s3wire::complete_result(&Completed {
-        location: &format!("/{bucket}/{key}"),
-        bucket,
-        key,
+        location: url,
+        bucket: &op.bucket,
+        key: &op.key,
         etag: written.etag,
         checksum: checksum.as_ref(),
     });
