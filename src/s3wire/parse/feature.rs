@@ -61,7 +61,7 @@ impl Feature {
         if matches!(op, Op::DeleteBucket(_)) && yes("x-minio-force-delete")? {
             return Ok(Some(Self::ForceDelete));
         }
-        acl(headers)
+        acl(headers, op)
     }
 
     /// Features that a header asks for by its mere presence.
@@ -82,13 +82,24 @@ impl Feature {
 
 /// Everything belongs to one owner, so the two canned ACLs that say so change nothing
 /// (S3 User Guide, "Controlling ownership of objects": bucket owner enforced).
-fn acl(headers: &HeaderMap) -> Result<Option<Feature>, S3Error> {
+///
+/// An object is stored whatever canned ACL it comes with, and policies alone say who reads it: programs that were set up for MinIO
+/// send `public-read` with each one.
+fn acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
+    let stores = matches!(
+        op,
+        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
+    );
     match filled(headers, "x-amz-acl")?.as_deref() {
         None | Some("private" | "bucket-owner-full-control") => {}
         Some(
             "public-read" | "public-read-write" | "authenticated-read" | "aws-exec-read"
             | "bucket-owner-read" | "log-delivery-write",
-        ) => return Ok(Some(Feature::Acl)),
+        ) => {
+            if !stores {
+                return Ok(Some(Feature::Acl));
+            }
+        }
         Some(other) => return Err(S3Error::argument("x-amz-acl", other, "Invalid Argument")),
     }
     match filled(headers, "x-amz-object-ownership")?.as_deref() {

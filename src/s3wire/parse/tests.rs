@@ -199,7 +199,7 @@ fn wishes_that_cannot_be_fulfilled_are_seen() {
     let put = |headers: &[(&str, &str)]| request("PUT", "/abc/k", headers).unwrap().unsupported;
     let table = [
         ("x-amz-object-lock-mode", "GOVERNANCE", Feature::ObjectLock),
-        ("x-amz-acl", "public-read", Feature::Acl),
+        ("x-amz-checksum-sha512", "AA==", Feature::Checksum),
         ("x-amz-grant-read", "id=1", Feature::Acl),
         (
             "x-amz-website-redirect-location",
@@ -213,7 +213,9 @@ fn wishes_that_cannot_be_fulfilled_are_seen() {
         assert_eq!(put(&[(name, value)]), Some(feature), "{name}");
         assert_eq!(feature.refusal().code, ErrorCode::NotImplemented);
     }
-    for acl in ["private", "bucket-owner-full-control"] {
+    let public = request("PUT", "/abc/k?acl", &[("x-amz-acl", "public-read")]);
+    assert_eq!(public.unwrap().unsupported, Some(Feature::Acl));
+    for acl in ["private", "bucket-owner-full-control", "public-read"] {
         assert_eq!(put(&[("x-amz-acl", acl)]), None, "{acl}");
     }
     let odd = [("x-amz-acl", "everyone")];
