@@ -44,8 +44,7 @@ pub(crate) async fn create(door: &Door, op: OnBucket, call: Call) -> Result<Answ
     let now = call.now;
     let document = call.body(Properties::default())?.document().await?;
     let region = s3wire::parse_create_bucket(&document)?;
-    let elsewhere = |region: &String| region != door.region() && region != "us-east-1";
-    if region.as_ref().is_some_and(elsewhere) {
+    if region.is_some_and(|region| !door.has_region(&region)) {
         return Err(ErrorCode::IllegalLocationConstraintException.into());
     }
     let name = op.bucket.as_str().to_owned();
@@ -145,7 +144,8 @@ pub(crate) async fn put_tagging(door: &Door, op: OnBucket, call: Call) -> Result
     call.bucket(&op.bucket)?;
     let document = call.body(Properties::default())?.document().await?;
     let tags = s3wire::parse_tagging(&document, Tagged::Bucket)?;
-    set_tags(door, &op, tags.pairs().to_vec()).await
+    set_tags(door, &op, tags.pairs().to_vec()).await?;
+    Ok(Answer::empty(StatusCode::OK))
 }
 
 pub(crate) async fn delete_tagging(
@@ -154,23 +154,17 @@ pub(crate) async fn delete_tagging(
     call: &Call,
 ) -> Result<Answer, S3Error> {
     call.bucket(&op.bucket)?;
-    set_tags(door, op, Vec::new()).await
+    set_tags(door, op, Vec::new()).await?;
+    Ok(Answer::empty(StatusCode::NO_CONTENT))
 }
 
-async fn set_tags(
-    door: &Door,
-    op: &OnBucket,
-    tags: Vec<(String, String)>,
-) -> Result<Answer, S3Error> {
+async fn set_tags(door: &Door, op: &OnBucket, tags: Vec<(String, String)>) -> Result<(), S3Error> {
     let command = Command::SetBucketTags {
         name: op.bucket.as_str().to_owned(),
         tags,
     };
-    door.ledger
-        .propose(command)
-        .await
-        .map_err(|error| of_ledger(&error))?;
-    Ok(Answer::empty(StatusCode::NO_CONTENT))
+    let done = door.ledger.propose(command).await;
+    done.map(drop).map_err(|error| of_ledger(&error))
 }
 
 /// How new objects are encrypted whose clients say nothing.

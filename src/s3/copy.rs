@@ -176,8 +176,8 @@ fn of_write(error: WriteError<S3Error>) -> S3Error {
 fn whole(op: &CopyObject, source: &Head, encrypted: bool) -> Result<ByteRange, S3Error> {
     check_size(source.size)?;
     let same = (&op.source.bucket, &op.source.key) == (&op.bucket, &op.key);
-    let unchanged =
-        op.metadata == Directive::Copy && op.new.storage_class == source.class && !encrypted;
+    let is_classed = op.names_class || op.new.storage_class != source.class;
+    let unchanged = op.metadata == Directive::Copy && !is_classed && !encrypted;
     if same && op.source.version.is_none() && unchanged {
         return Err(S3Error::request(
             "This copy request is illegal because it is trying to copy an object to itself \

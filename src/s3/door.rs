@@ -189,6 +189,11 @@ impl Door {
         self.region.as_deref().unwrap_or("us-east-1")
     }
 
+    /// Whether a bucket can be made in that region: in any, if the server has none.
+    pub(crate) fn has_region(&self, region: &str) -> bool {
+        region == "us-east-1" || self.region.as_ref().is_none_or(|own| own == region)
+    }
+
     /// What signatures must be made for.
     pub(crate) fn endpoint(&self) -> Endpoint<'_> {
         Endpoint::s3(self.region.as_deref())

@@ -245,7 +245,7 @@ async fn read(
     let lock = unlock(door, call, (&op.bucket, &op.key), &mut found.properties).await?;
     let etag = found.head.etag.to_string();
     let met = op.conditions.check(&etag, found.head.modified);
-    met.map_err(|error| named(error, &found))?;
+    met.map_err(|error| named(error, &found, &op.overrides))?;
     let holds = |condition: &s3wire::IfRange| condition.holds(&etag, found.head.modified);
     let wanted = op.range.filter(|_| op.if_range.as_ref().is_none_or(holds));
     let size = found.head.size;
@@ -286,15 +286,29 @@ pub(crate) async fn unlock(
     Ok(lock)
 }
 
-/// A client whose copy is as good hears once more what it is called (RFC 9110, section 15.4.5).
-fn named(error: S3Error, found: &Found) -> S3Error {
-    let head = &found.head;
-    match error.code {
-        ErrorCode::NotModified => error
-            .with_header(ETAG, format!("\"{}\"", head.etag))
-            .with_header(LAST_MODIFIED, s3wire::http_date(head.modified)),
-        _ => error,
+/// A client whose copy is as good hears once more what it is called, and how long it may be kept (RFC 9110, section 15.4.5).
+fn named(error: S3Error, found: &Found, overrides: &ResponseOverrides) -> S3Error {
+    if error.code != ErrorCode::NotModified {
+        return error;
     }
+    let mut error = error
+        .with_header(ETAG, format!("\"{}\"", found.head.etag))
+        .with_header(LAST_MODIFIED, s3wire::http_date(found.head.modified));
+    let caching = [
+        (CACHE_CONTROL, &overrides.cache_control),
+        (EXPIRES, &overrides.expires),
+    ];
+    for (name, asked) in caching {
+        let kept = found
+            .properties
+            .headers
+            .iter()
+            .find(|(kept, _)| *kept == name.as_str());
+        if let Some(value) = asked.as_ref().or(kept.map(|(_, value)| value)) {
+            error = error.with_header(name, value);
+        }
+    }
+    error
 }
 
 /// The bytes of one part. An object that was written whole has one.

@@ -5,7 +5,7 @@ use types::StorageClass;
 
 use crate::checksum::{ChecksumAlgorithm, ChecksumType};
 use crate::error::{ErrorCode, S3Error};
-use crate::field::{filled, text_of};
+use crate::field::{filled, prose};
 use crate::tags::TagSet;
 
 /// The name in `x-amz-storage-class` and in XML.
@@ -55,7 +55,8 @@ impl ObjectHeaders {
             content_type: filled(headers, "content-type")?,
             content_encoding: filled(headers, "content-encoding")?
                 .and_then(|text| without_aws_chunked(&text)),
-            content_disposition: filled(headers, "content-disposition")?,
+            content_disposition: prose(headers, "content-disposition")
+                .filter(|text| !text.is_empty()),
             content_language: filled(headers, "content-language")?,
             cache_control: filled(headers, "cache-control")?,
             expires: filled(headers, "expires")?,
@@ -81,7 +82,7 @@ fn user_metadata(headers: &HeaderMap) -> Result<Vec<(String, String)>, S3Error> 
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else {
             continue;
         };
-        let value = text_of(headers, name.as_str())?.unwrap_or_default();
+        let value = prose(headers, name.as_str()).unwrap_or_default();
         size += short.len() + value.len();
         metadata.push((short.to_owned(), value));
     }
@@ -199,10 +200,14 @@ mod tests {
         );
         let class = [("x-amz-storage-class", "GLACIER")];
         assert_eq!(code(&class), Err(ErrorCode::InvalidStorageClass));
+    }
+
+    #[test]
+    fn metadata_that_is_not_utf_8_is_latin() {
         let mut latin = HeaderMap::new();
         latin.insert("x-amz-meta-a", HeaderValue::from_bytes(b"\xe9").unwrap());
-        let code = ObjectHeaders::from_headers(&latin).map_err(|e| e.code);
-        assert_eq!(code, Err(ErrorCode::InvalidArgument));
+        let kept = ObjectHeaders::from_headers(&latin).unwrap().user_metadata;
+        assert_eq!(kept, [("a".to_owned(), "é".to_owned())]);
     }
 
     #[test]

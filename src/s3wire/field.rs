@@ -22,6 +22,15 @@ pub(crate) fn text_of(headers: &HeaderMap, name: &str) -> Result<Option<String>,
     Ok(text)
 }
 
+/// The value of a field that is only kept and told again. What is not UTF-8 is taken for ISO 8859-1, as browsers and Python
+/// send it (RFC 9110, section 5.5).
+pub(crate) fn prose(headers: &HeaderMap, name: &str) -> Option<String> {
+    text_of(headers, name).unwrap_or_else(|_| {
+        let lines: Vec<&[u8]> = headers.get_all(name).iter().map(AsRef::as_ref).collect();
+        Some(lines.join(&b',').into_iter().map(char::from).collect())
+    })
+}
+
 /// The field's value, unless it is missing or empty.
 pub(crate) fn filled(headers: &HeaderMap, name: &str) -> Result<Option<String>, S3Error> {
     Ok(text_of(headers, name)?.filter(|text| !text.is_empty()))

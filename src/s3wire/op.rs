@@ -355,6 +355,8 @@ pub struct CopyObject {
     pub tagging: Directive,
     /// The request's headers and tags, for `Replace`; the storage class counts in any case.
     pub new: NewObject,
+    /// Whether the request names its storage class: that counts as a change, even to the same.
+    pub names_class: bool,
     /// `x-amz-checksum-algorithm`: compute this one; otherwise the source's is kept.
     pub checksum: Option<ChecksumWanted>,
     /// Conditions on the destination.

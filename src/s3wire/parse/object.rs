@@ -298,6 +298,7 @@ fn copy_object(
         source,
         metadata: Directive::from_headers(headers, "x-amz-metadata-directive")?,
         tagging: Directive::from_headers(headers, "x-amz-tagging-directive")?,
+        names_class: headers.contains_key("x-amz-storage-class"),
         new: NewObject::from_headers(headers)?,
         checksum: ChecksumWanted::from_headers(headers)?,
         conditions: WriteConditions::from_headers(headers)?,
