@@ -98,7 +98,7 @@ fn arguments_of(
         return arguments.to_vec();
     };
     let drives = named.value.split_whitespace().map(str::to_owned);
-    let drives: Vec<String> = drives.collect();
+    let drives: Vec<String> = drives.take_while(|word| !word.starts_with('#')).collect();
     // MinIO's unit for systemd gives them in both places.
     if !arguments.is_empty() && arguments != drives {
         let name = &named.name;
@@ -469,7 +469,8 @@ mod tests {
             ),
             (2, 4)
         );
-        let (pools, _) = read_line("", &[("MINIO_ARGS", "/a"), ("MINIO_VOLUMES", "/b")]).unwrap();
+        let (pools, _) =
+            read_line("", &[("MINIO_ARGS", "/a # mine"), ("MINIO_VOLUMES", "/b")]).unwrap();
         assert_eq!(pools[0].sets, [here(&["/a"])]);
     }
 

@@ -64,7 +64,7 @@ impl Environment for Layered<'_> {
 }
 
 /// Reads a file of `KEY=VALUE` lines as shells and systemd write it: `#` comments, an optional
-/// `export`, one pair of quotes around the value. On failure, the number of the bad line.
+/// `export`, one pair of quotes around the value, and a comment behind these. On failure, the number of the bad line.
 pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> {
     let mut variables = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -85,9 +85,14 @@ pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> 
 
 fn unquote(value: &str) -> &str {
     let inside = |quote| {
-        value
-            .strip_prefix(quote)
-            .and_then(|rest| rest.strip_suffix(quote))
+        let rest = value.strip_prefix(quote)?;
+        let commented = rest.split_once(quote);
+        let is_comment =
+            |after: &str| after.starts_with([' ', '\t']) && after.trim_start().starts_with('#');
+        match commented.filter(|(_, after)| is_comment(after)) {
+            Some((inside, _)) => Some(inside),
+            None => rest.strip_suffix(quote),
+        }
     };
     inside('"').or_else(|| inside('\'')).unwrap_or(value)
 }
@@ -121,6 +126,12 @@ mod tests {
                 .map(|(k, v)| (k.as_str(), v.as_str()))
                 .eq(expected)
         );
+    }
+
+    #[test]
+    fn a_comment_may_follow_quotes_alone() {
+        let variables = parse_file("A=\"/data\" # \"mine\"\nB='a # b'\nC=a #b").unwrap();
+        assert!(variables.values().eq(["/data", "a # b", "a #b"]));
     }
 
     #[test]
