@@ -356,10 +356,29 @@ def swapped_drives_are_known_and_a_clone_is_refused():
         readable(server.client(), bucket, keys, "a drive is cloned over another")
 
 
+@contextlib.contextmanager
+def on_disks(server, pools):
+    """Each pool has one disk for both of its drives."""
+    try:
+        for pool in pools:
+            run(f"truncate -s 2G {pool}.img; mkfs.xfs -qf {pool}.img")
+            mount(pool)
+            run(f"mkdir {pool}/drive1 {pool}/drive2")
+        yield
+    finally:
+        for pool in pools:
+            subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
+        shutil.rmtree(server.home, ignore_errors=True)
+
+
+def fill_nearly(disk):
+    free = os.statvfs(disk)
+    run(f"fallocate -l {free.f_bavail * free.f_frsize - 50 * MIB} {disk}/other")
+
+
 @check
 def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_fit():
     server = Server(pools=(2, 2), variables=PUBLIC)
-    # Each pool has one disk for both of its drives.
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
 
     def slots():
@@ -368,11 +387,7 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
     def files():
         return [{path.name for path in shard_files(*pool.glob("drive*"))} for pool in pools]
 
-    try:
-        for pool in pools:
-            run(f"truncate -s 2G {pool}.img; mkfs.xfs -qf {pool}.img")
-            mount(pool)
-            run(f"mkdir {pool}/drive1 {pool}/drive2")
+    with on_disks(server, pools):
         with server:
             s3 = server.client()
             bucket = server.bucket(s3)
@@ -381,8 +396,7 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
                 s3.put_object(Bucket=bucket, Key=key, Body=data)
             soon("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
             equal((slots(), logged(server, "slots move to other pools")), (512, False), "while both have room")
-            free = os.statvfs(second)
-            run(f"fallocate -l {free.f_bavail * free.f_frsize - 50 * MIB} {second}/other")
+            fill_nearly(second)
             soon("slots leave it", lambda: slots() > 800, 60)
             client(server).refused("the other pools have room for", "admin", "decommission", "start", "mycluster1", "0")
             settled(server)
@@ -392,7 +406,25 @@ def keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_
             roomy, full = (len(now - old) for now, old in zip(files(), before))
             equal(roomy > 2 * full, True, f"{roomy} new shards where there is room, {full} in the full pool")
             readable(s3, bucket, keys, "written since")
-    finally:
-        for pool in pools:
-            subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
-        shutil.rmtree(server.home, ignore_errors=True)
+
+
+@check
+def slots_turn_back_from_a_pool_that_fills_up_while_they_move_there():
+    server = Server(pools=(2, 2), variables=PUBLIC)
+    _, second = pools = [server.drives[0].parent, server.drives[2].parent]
+    added = server.named.pop()
+    with on_disks(server, pools), server:
+        s3 = server.client()
+        bucket = server.bucket(s3)
+        keys = store(s3, bucket, "before", 20)
+        # These keep their slots on the move, as much data would.
+        for number in range(40):
+            s3.create_multipart_upload(Bucket=bucket, Key=f"open{number}")
+        server.stop()
+        server.named.append(added)
+        server.start()
+        soon("slots move", lambda: "512 of 1024" in order(server, "status"), 60)
+        fill_nearly(second)
+        soon("some turn back", lambda: logged(server, "slots turn back"), 60)
+        soon("more leave it", lambda: int(re.search(r"(\d+) of 1024", order(server, "status"))[1]) > 800, 90)
+        readable(s3, bucket, keys, "back")

@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import tempfile
+import time
 import types
 
 from deployment_checks import call
@@ -339,6 +340,64 @@ def the_ledger_is_recovered_without_a_pool_only_once_that_is_empty(plan):
         for node in nodes:
             node.wait()
             same(patient(node), bucket, stored, f"recovered, through {node}")
+
+
+@check
+@needs(3)
+def a_backup_of_several_pools_is_restored_on_a_node_that_missed_their_moves():
+    """Once one that is newer than what the node knows, and once one that is older."""
+    for is_newer in (True, False):
+        pools = Pools(3, (2,))
+        pools.add(pools.nodes[:2], 2)
+        with pools:
+            first, _, last = pools.nodes
+            bucket, backup = first.bucket(), first.home / "backup"
+            stored = fill(patient(first), bucket, 30)
+            ledger(first, "backup", first.address, backup)
+            last.client().create_bucket(Bucket="later")
+            last.stop()
+            order(first, "decommission", 1)
+            soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
+            if is_newer:
+                backup.unlink()
+                ledger(first, "backup", first.address, backup)
+            for node in pools.nodes:
+                node.kill()
+            said = ledger(last, "restore", backup)
+            equal("begins anew" in said, True, said)
+            for node in pools.nodes:
+                node.spawn()
+            for node in pools.nodes:
+                node.wait()
+            same(patient(first), bucket, stored, "restored")
+
+
+@check
+@needs(3)
+def an_emptied_pool_is_used_again_only_if_all_nodes_name_it():
+    with Pools(3, (2, 2)) as pools:
+        first, _, last = pools.nodes
+        bucket = first.bucket()
+        stored = fill(patient(first), bucket, 20)
+        order(first, "decommission", 1)
+        soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
+
+        def cancel():
+            with contextlib.suppress(AssertionError):
+                return order(first, "cancel", 1)
+
+        last.stop()
+        last.arguments = pools.named[:1]
+        last.start()
+        time.sleep(2)
+        equal((cancel(), fares(first, 1).endswith("empty")), (None, True), "while a node runs without it")
+        last.stop()
+        equal(cancel(), None, "while that one is away")
+        last.arguments = pools.named
+        last.start()
+        soon("it is cancelled", cancel)
+        soon("the pool has slots", lambda: slots(first, 1) > 0, MOVE_SECONDS)
+        same(patient(last), bucket, stored, "through the node that was without it")
 
 
 @check

@@ -60,6 +60,36 @@ def another_root_by_command_counts_on_every_node_at_once(plan):
 
 @check
 @needs(3)
+def an_old_root_gets_no_secret_from_a_node_that_starts():
+    """That one has the old root in its variables, and in the second round in its ledger, too."""
+    with Lab(3, 1) as lab:
+        first, second, intruder = lab.start().nodes
+        lab.healed()
+        old = ROOT
+        for missed, new in [(False, NEW), (True, ("third-root", "third-root-secret"))]:
+            if missed:
+                intruder.root = variables(old)
+                intruder.start()
+                lab.healed()
+                first.kill()
+            soon("root is rotated", lambda: rotate(second, old, new)[0] == 204)
+            for node in (first, intruder):
+                node.kill()
+            intruder.wipe()
+            second.pause()
+            at = len(intruder.log.read_text())
+            intruder.spawn()
+            first.spawn()
+            time.sleep(4)
+            second.resume()
+            first.wait()
+            equal("knows its deployment" in intruder.log.read_text()[at:], False, "it got the secret")
+            intruder.kill()
+            old = new
+
+
+@check
+@needs(3)
 def a_rolling_restart_with_another_root_counts_once(plan):
     with plan.lab() as lab:
         lab.start()

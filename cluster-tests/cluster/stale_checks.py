@@ -3,16 +3,19 @@
 import contextlib
 import http.client
 import itertools
+import os
 import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from away_checks import first_write
+from damage_checks import fill, verify
 from fault_checks import logged
 from faults import until
 from harness import check, equal, sign, soon
 from lab import Lab, Node, seeing
+from ledger_checks import ledger, refuses
 from load import IMPATIENT
 from plan import needs
 from repair_checks import healed
@@ -155,3 +158,106 @@ def a_drive_put_back_from_a_copy_is_found_out_when_all_nodes_start_together(plan
             lab.mend()
             equal("knows less than its peers remember" in forgetful.log.read_text()[at:], True, "it was found out")
         equal([logged(node, "knows less") for node in lab.others(forgetful)], [False] * 3, "others were suspected")
+
+
+def copy_in_turn(lab, parts, change):
+    """Copies each part, which is some drives of a node, at another time; kills all, and puts the copies in their places."""
+    for number, (node, drives) in enumerate(parts):
+        # Each drive's batches name what its peers had acknowledged before.
+        for step in range(3):
+            change(f"k{number}{step}")
+            time.sleep(0.5)
+        node.pause()
+        for drive in drives:
+            subprocess.run(["cp", "-a", drive, f"{drive}.copy"], check=True)
+        node.resume()
+    lab.kill()
+    for drive in lab.front.drives:
+        shutil.rmtree(drive)
+        shutil.move(f"{drive}.copy", drive)
+
+
+def trusted(lab, parts, fail_to_start):
+    """The last part is the newest."""
+    last = lab.nodes[-1]
+    stored, bucket, big = fill(last, 20), last.bucket(), os.urandom(300_000)
+
+    def change(key):
+        for name in (key, "again"):
+            first_write(last.s3, bucket, name, time.monotonic())
+        last.s3.put_object(Bucket=bucket, Key=f"{key}-big", Body=big)
+
+    lab.healed()
+    copy_in_turn(lab, parts, change)
+    fail_to_start(bucket, "k00")
+    equal("all drives vote as they are" in ledger(last, "recover", "--trust-drives"), True, "what the command says")
+    for when in ("trusted", "started again"):
+        lab.start()
+        for node in lab.nodes:
+            verify(node, *stored, f"{when}, through {node}")
+            equal(read(node, bucket, "k00-big"), big, "what all copies have")
+        last.s3.put_object(Bucket=bucket, Key="again", Body=when)
+        equal(read(lab.nodes[0], bucket, "again"), when.encode(), "what the copies differed in")
+        # Whole, lost or undone: none is in the way.
+        for number, step, end in itertools.product(range(1, len(parts)), range(3), ("", "-big")):
+            last.s3.delete_object(Bucket=bucket, Key=f"k{number}{step}{end}")
+        lab.healed()
+        for node in lab.nodes:
+            node.stop()
+    return bucket
+
+
+@check
+def copies_of_the_drives_of_a_running_node_serve_once_they_are_trusted():
+    """The second time a backup is tried first, which knows no bucket."""
+    def fail_to_start(*_):
+        node.spawn()
+        equal(node.process.wait(30), 1, "the exit code")
+        equal(logged(node, "recover --trust-drives"), True, "it says what helps")
+
+    def restore(*_):
+        fail_to_start()
+        equal("recover --trust-drives" in ledger(node, "restore", node.home / "backup"), True, "it says what helps")
+
+    for attempt in (fail_to_start, restore):
+        with Lab(1, 4) as lab:
+            node, = lab.start().nodes
+            ledger(node, "backup", node.address, node.home / "backup")
+            trusted(lab, [(node, [drive]) for drive in node.drives], attempt)
+
+
+@check
+@needs(4)
+def copies_of_running_nodes_serve_once_they_are_trusted_and_later_ones_are_not():
+    with Lab(4, 2) as lab:
+        first, *_, last = lab.start().nodes
+
+        def fail_to_start(bucket, key):
+            for node in lab.nodes:
+                node.spawn()
+            for node in lab.others(last):
+                soon(f"{node} is found out", lambda: logged(node, "knows less than its peers remember"), 30)
+            equal(read(last, bucket, key) in (503, None), True, "nothing is read")
+            lab.kill()
+            # The ledger alone does not help.
+            ledger(last, "recover")
+            for node in lab.nodes:
+                node.spawn()
+            soon("the log says what helps", lambda: logged(last, "recover --trust-drives"), 60)
+            equal(read(last, bucket, key), 503, "still nothing is read")
+            lab.kill()
+
+        bucket = trusted(lab, [(node, node.drives) for node in lab.nodes], fail_to_start)
+        drive, copy = first.drives[0], first.home / "copy"
+        subprocess.run(["cp", "-a", drive, copy], check=True)
+        lab.start()
+        for number in range(3):
+            first_write(last.s3, bucket, f"later{number}", time.monotonic())
+            time.sleep(0.5)
+        first.kill()
+        refuses(r"node \d runs: stop all nodes", first, "recover", "--trust-drives")
+        shutil.rmtree(drive)
+        copy.rename(drive)
+        at = len(first.log.read_text())
+        first.start()
+        equal("a drive takes a seat" in first.log.read_text()[at:], True, "it is rebuilt")

@@ -1,0 +1,174 @@
+"""What clients are used to from S3, though its reference hardly says so."""
+
+import base64
+import contextlib
+import hashlib
+import http.client
+import os
+import signal
+import time
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+
+from botocore.auth import S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from harness import MIB, PASSWORD, REGION, USER, Server, body, check, equal, refused, sha256, sign, soon
+
+
+def crc32(data):
+    return base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
+
+
+def link(server, path, **query):
+    """The target of a presigned PUT with these parameters."""
+    request = AWSRequest("PUT", server.endpoint + path, params=query)
+    S3SigV4QueryAuth(Credentials(USER, PASSWORD), "s3", REGION).add_auth(request)
+    return request.url.removeprefix(server.endpoint)
+
+
+@check
+def a_link_with_the_checksum_of_nothing_takes_any_body(server):
+    """The SDK for JavaScript makes them so."""
+    path = f"/{server.bucket()}/k"
+    for summed, status in [(b"other", 400), (b"hello", 200), (b"", 200)]:
+        target = link(server, path, **{"x-amz-checksum-crc32": crc32(summed), "x-amz-sdk-checksum-algorithm": "CRC32"})
+        equal(server.plain("PUT", target, b"hello")[0], status, f"with the checksum of {summed}")
+    equal(server.signed("GET", path)[2], b"hello", "the object")
+
+
+@check
+def parts_need_no_checksum_for_one_of_the_whole_object(server):
+    s3 = server.client()
+    at, pieces = {"Bucket": server.bucket(s3), "Key": "k"}, [body("first", 5 * MIB), b"last"]
+
+    def send(upload, number):
+        return server.plain("PUT", link(server, f"/{at['Bucket']}/k", partNumber=number, uploadId=upload), pieces[number - 1])
+
+    composite = s3.create_multipart_upload(**at, ChecksumAlgorithm="CRC32")["UploadId"]
+    equal(send(composite, 2)[0], 400, "a part without a checksum, where one is made of theirs")
+    upload = s3.create_multipart_upload(**at, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")["UploadId"]
+    parts = [{"PartNumber": number, "ETag": send(upload, number)[1]["etag"]} for number in (1, 2)]
+    named = {**at, "UploadId": upload, "MultipartUpload": {"Parts": parts}, "ChecksumType": "FULL_OBJECT"}
+    refused("BadDigest", s3.complete_multipart_upload, **named, ChecksumCRC32=crc32(b"other"))
+    s3.complete_multipart_upload(**named, ChecksumCRC32=crc32(b"".join(pieces)))
+    equal(s3.head_object(**at, ChecksumMode="ENABLED")["ChecksumCRC32"], crc32(b"".join(pieces)), "the object's checksum")
+
+
+@check
+def a_checksum_that_is_not_compared_is_refused(server):
+    path = f"/{server.bucket()}/k"
+    for name in ("md5", "sha512", "xxhash64"):
+        status, _, text = server.signed("PUT", path, b"hello", {f"x-amz-checksum-{name}": base64.b64encode(hashlib.md5().digest()).decode()})
+        equal((status, b"NotImplemented" in text), (501, True), name)
+    equal(server.signed("HEAD", path)[0], 404, "nothing is stored")
+
+
+@check
+def a_slow_upload_is_newer_than_what_it_replaces(server):
+    path = f"/{server.bucket()}/k"
+    with contextlib.closing(http.client.HTTPConnection(server.address, timeout=20)) as slow:
+        slow.request("PUT", path, b"sl", {**sign("PUT", server.address, path, "", {}, b"slow"), "Content-Length": 4})
+        time.sleep(1.1)
+        equal(server.signed("PUT", path, b"fast")[0], 200, "the fast one")
+        cached = server.signed("HEAD", path)[1]["last-modified"]
+        time.sleep(1.1)
+        slow.send(b"ow")
+        equal(slow.getresponse().status, 200, "the slow one")
+    equal(server.signed("GET", path, headers={"If-Modified-Since": cached})[::2], (200, b"slow"), "whoever has the fast one")
+
+
+@check
+def a_copy_that_is_good_is_told_how_long_to_be_kept(server):
+    path, caching = f"/{server.bucket()}/k", {"cache-control": "max-age=60", "expires": "Wed, 01 Jan 2031 00:00:00 GMT"}
+    etag = server.signed("PUT", path, b"hello", caching)[1]["etag"]
+    status, headers, _ = server.signed("GET", path, headers={"If-None-Match": etag})
+    equal((status, {name: headers.get(name) for name in caching}), (304, caching), "the answer")
+
+
+@check
+def a_file_name_may_come_in_latin_1(server):
+    path, value = f"/{server.bucket()}/k", 'attachment; filename="café.pdf"'
+    equal(server.plain("PUT", link(server, path), b"hello", {"Content-Disposition": value.encode("latin-1")})[0], 200, "the PUT")
+    equal(server.signed("HEAD", path)[1]["content-disposition"].encode("latin-1"), value.encode(), "it is told in UTF-8")
+
+
+@check
+def a_copy_to_itself_may_name_the_class_that_it_has(server):
+    s3 = server.client()
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    s3.put_object(**at, Body=b"hello", Metadata={"a": "1"})
+    told = s3.copy_object(**at, CopySource=at, StorageClass="STANDARD")["CopyObjectResult"]["LastModified"]
+    equal(s3.list_objects_v2(Bucket=at["Bucket"])["Contents"][0]["LastModified"], told, "when it was made")
+    equal(s3.head_object(**at)["Metadata"], {"a": "1"}, "its metadata")
+
+
+@check
+def a_long_copy_begins_its_answer_before_its_end():
+    """It is long since the server stands still."""
+    with Server() as server, ThreadPoolExecutor() as pool:
+        s3, data = server.client(), body("long", MIB) * 200
+        bucket = server.bucket(s3)
+        etag = s3.put_object(Bucket=bucket, Key="source", Body=data)["ETag"]
+        copying = pool.submit(s3.copy_object, Bucket=bucket, Key="copy", CopySource=f"{bucket}/source")
+        soon("the copy begins", lambda: any(files for _, _, files in os.walk(server.drives[0] / "tmp")))
+        server.process.send_signal(signal.SIGSTOP)
+        time.sleep(21)
+        server.process.send_signal(signal.SIGCONT)
+        answer = copying.result()
+        equal((answer["CopyObjectResult"]["ETag"], answer["ResponseMetadata"]["HTTPHeaders"].get("transfer-encoding")), (etag, "chunked"), "the answer")
+        equal(sha256(s3.get_object(Bucket=bucket, Key="copy")["Body"].read()), sha256(data), "the copy")
+
+
+@check
+def a_completed_upload_says_its_url(server):
+    s3 = server.client()
+    at = {"Bucket": server.bucket(s3), "Key": "d/a b%?"}
+    at["UploadId"] = s3.create_multipart_upload(**at)["UploadId"]
+    parts = [{"PartNumber": 1, "ETag": s3.upload_part(**at, PartNumber=1, Body=b"x")["ETag"]}]
+    told = s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts})["Location"]
+    equal(told, f"{server.endpoint}/{at['Bucket']}/d/a%20b%25%3F", "the location")
+
+
+@check
+def an_object_with_a_canned_acl_is_stored_and_not_public(server):
+    s3 = server.client()
+    bucket = server.bucket(s3)
+    s3.put_object(Bucket=bucket, Key="k", Body=b"x", ACL="public-read")
+    equal((server.signed("GET", f"/{bucket}/k")[2], server.plain("GET", f"/{bucket}/k")[0]), (b"x", 403), "who reads it")
+
+
+@check
+def tags_of_a_bucket_are_taken_with_200(server):
+    s3 = server.client()
+    answer = s3.put_bucket_tagging(Bucket=server.bucket(s3), Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    equal(answer["ResponseMetadata"]["HTTPStatusCode"], 200, "the status")
+
+
+@check
+def a_bucket_is_made_in_any_region_unless_the_server_has_one():
+    elsewhere = {"Bucket": "elsewhere", "CreateBucketConfiguration": {"LocationConstraint": "eu-west-1"}}
+    with Server() as server:
+        server.client().create_bucket(**elsewhere)
+    with Server(variables={"MINIO_SITE_REGION": REGION}) as server:
+        refused("IllegalLocationConstraintException", server.client().create_bucket, **elsewhere)
+
+
+@check
+def browsers_are_answered_for_the_origins_that_are_allowed():
+    def told(answer, *names):
+        return answer[0], *(answer[1].get(f"access-control-{name}") for name in ("allow-origin", "allow-credentials", *names))
+
+    page, other = "https://app.example.org", "https://example.org.evil.org"
+    asks = {"Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "authorization,content-type"}
+    for variables, to_page, to_other in [({}, "*", "*"), ({"MINIO_API_CORS_ALLOW_ORIGIN": "https://*.example.org"}, page, None)]:
+        with Server(variables=variables) as server:
+            path = f"/{server.bucket()}/k"
+            equal(told(server.plain("OPTIONS", path, None, {"Origin": page, **asks}), "allow-headers"),
+                  (204, to_page, None, "authorization,content-type"), "the preflight")
+            equal(told(server.plain("OPTIONS", path, None, {"Origin": other, **asks})), (204 if to_other else 403, to_other, None), "another's")
+            equal(told(server.plain("PUT", link(server, path), b"x", {"Origin": page}), "expose-headers"), (200, to_page, None, "ETag, *"), "the PUT")
+            equal(told(server.plain("GET", path, None, {"Origin": page})), (403, to_page, None), "a page that has not signed")
+            equal(told(server.signed("GET", path, headers={"Origin": other})), (200, to_other, None), "another's GET")
+            equal(told(server.plain("POST", "/?Action=AssumeRole", None, {"Origin": page}))[1], to_page, "the door of sessions")
+            equal(server.signed("GET", path)[1]["vary"], "Origin", "what caches are told")
