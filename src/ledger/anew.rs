@@ -263,7 +263,7 @@ impl State {
         for seat in self.seats.values_mut() {
             // Some may have been replaced since: each drive knows of itself whether it votes.
             seat.drive.clear();
-            seat.votes = true;
+            (seat.votes, seat.trusted) = (true, false);
         }
         self
     }
@@ -307,7 +307,7 @@ mod tests {
             drive: drive.to_owned(),
             admitted: 1,
             votes: true,
-            trusted: false,
+            trusted: true,
         };
         state.seats.insert((0, 0, 0), seat);
         state
@@ -335,5 +335,9 @@ mod tests {
         let restored = backup.clone().restored(&State::default());
         assert_eq!(restored.buckets, backup.buckets);
         assert_eq!(restored.seats[&(0, 0, 0)].drive, "", "nobody knows");
+        assert!(
+            !restored.seats[&(0, 0, 0)].trusted,
+            "that was said long ago"
+        );
     }
 }
