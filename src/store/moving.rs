@@ -5,6 +5,7 @@
 //! anything of the key. To move it is such a change, too: copies of all versions first, and nothing is
 //! taken away before all of them are there. So whatever a crash leaves, the set that has more is right.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drive::{Register, Scan, Space, Want};
@@ -267,11 +268,11 @@ impl Crossing {
             |one: &Head, other: &Head| (one.version, one.born) == (other.version, other.born);
         let has = |head: &Head| in_old.iter().any(|other| same(head, other));
         let born = old.born().max(new.born());
+        // If the slot has turned back, its old home may hide a copy that an earlier lease began.
+        let mut copied = new.known();
+        copied.retain(|head| !in_new.is_empty() && head.born.epoch != old.decided.lease.epoch);
         let stays = match (in_old.is_empty(), in_new.is_empty()) {
-            // If the slot has turned back, its old home may hide a copy that an earlier lease began.
             (true, false) => {
-                let mut copied = new.known();
-                copied.retain(|head| head.born.epoch != old.decided.lease.epoch);
                 old.shut(&copied, None).await?;
                 new.follow(old)?;
                 return Ok(&self.new);
@@ -299,7 +300,7 @@ impl Crossing {
             old.follow(new)?;
             return Ok(&self.old);
         }
-        old.shut(&[], Some(born)).await?;
+        old.shut(&copied, Some(born)).await?;
         new.follow(old)?;
         Ok(&self.new)
     }
@@ -366,11 +367,11 @@ impl<'a> Side<'a> {
     /// Sees to it that nothing of the key will ever show here. Of what drives that were not heard may have,
     /// the versions among `known` are taken away, and whatever was born since `born` is shut out.
     pub(crate) async fn shut(&self, known: &[Head], born: Option<Order>) -> Result<(), Error> {
-        self.take_away(&self.living()).await?;
-        if self.sure {
-            return Ok(());
-        }
-        self.take_away(known).await?;
+        let hidden = if self.sure { &[] } else { known };
+        // In one order: if this is cut off, a hidden version must not be left without those that are newer.
+        let mut versions = [hidden, &self.living()].concat();
+        versions.sort_by_key(|head| Reverse(head.born));
+        self.take_away(&versions).await?;
         match born {
             Some(born) => self.bar(born).await,
             None => Ok(()),

@@ -16,7 +16,7 @@ use types::{Kind, VersionId};
 use crate::recount::walk;
 use crate::rig::{
     Rig, bucket, calm, content, delete, delete_version, deployment, find, get, grant, heads, key,
-    list_of, names, put, put_of, register, slot_of, try_put, version,
+    list_of, lose_another, names, put, put_of, register, slot_of, try_put, version,
 };
 use crate::upload_crashes::{mortal, mortal_set};
 use crate::uploads::{abort, complete, create, part, parts};
@@ -376,14 +376,8 @@ async fn a_movers_tombstone_that_shows_after_the_copy_was_taken_back_takes_nothi
         put(&shore.store(1, &[]), "k", &bytes).await;
         calm().await;
         // The copy reaches its three drives, the tombstone one.
-        let (left, homes) = (Arc::new(AtomicUsize::new(4)), all_in(1, Some(0)));
-        let sets = [(&shore.old, 0), (&shore.new, 1)];
-        let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
-        let mover = Store::new(deployment(), sets.into(), Arc::new(Nobody));
-        mover.set_homes(&homes);
-        grant(&mover, 2);
-        assert_eq!(mover.relocate(&|| true).await.left, 1);
-        drop(mover);
+        let homes = all_in(1, Some(0));
+        move_in_part(&shore, &homes, 4).await;
         let marked = holders(&shore.old, Kind::Tombstone).await;
         assert_eq!(marked.len(), 1);
         marked[0].fail(Fault::Offline);
@@ -407,14 +401,7 @@ async fn a_copy_that_was_cut_off_does_not_show_after_its_slot_turned_back() {
     put(&shore.store(1, &all_in(1, None)), "k", b"first").await;
     calm().await;
     // The copy reaches two drives of four: enough to be finished, and few enough to be missed.
-    let left = Arc::new(AtomicUsize::new(2));
-    let sets = [(&shore.old, 0), (&shore.new, 1)];
-    let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
-    let mover = Store::new(deployment(), sets.into(), Arc::new(Nobody));
-    mover.set_homes(&all_in(0, Some(1)));
-    grant(&mover, 2);
-    assert_eq!(mover.relocate(&|| true).await.left, 1);
-    drop(mover);
+    move_in_part(&shore, &all_in(0, Some(1)), 2).await;
     let away = holders(&shore.old, Kind::Object).await;
     assert_eq!(away.len(), 2);
     away.iter().for_each(|twin| twin.fail(Fault::Offline));
@@ -424,13 +411,32 @@ async fn a_copy_that_was_cut_off_does_not_show_after_its_slot_turned_back() {
     let store = shore.store(4, &back);
     let acknowledged = if written.is_ok() { "second" } else { "first" };
     // Before a mover clears up, and so that any two of the drives that are left show the copy.
-    let lacks = |twin: &&Twin| !away.iter().any(|it| std::ptr::eq(*it, *twin));
-    let without = shore.old.twins.iter().find(lacks).unwrap();
-    without.fail(Fault::Offline);
+    let without = lose_another(&shore.old, &away);
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
     without.mend(Fault::Offline);
     relocate(&store, "k").await;
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_was_cut_off_does_not_outlive_that_of_its_delete_marker() {
+    let shore = Shore::new();
+    let store = shore.store(1, &all_in(1, None));
+    try_put(&store, "k", &versioned(3), b"old").await.unwrap();
+    let marked = delete_version(&store, "k", Versioning::Enabled, None).await;
+    assert!(marked.is_ok());
+    calm().await;
+    // The marker's copy reaches all four drives, the object's two.
+    move_in_part(&shore, &all_in(0, Some(1)), 6).await;
+    let has = holders(&shore.old, Kind::Object).await;
+    assert_eq!(has.len(), 2);
+    has[0].fail(Fault::Offline);
+    let back = all_in(1, Some(0));
+    shore.store(3, &back).relocate(&|| true).await;
+    has[0].mend(Fault::Offline);
+    lose_another(&shore.old, &has);
+    let got = get(&shore.store(4, &back), "k").await;
+    assert!(matches!(got, Err(Error::DeleteMarker { .. })), "{got:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -458,6 +464,17 @@ async fn a_put_that_was_cut_off_draws_no_key_away_from_its_upload() {
     let store = shore.store(4, &homes);
     let only = part(&store, "k", id, 1, b"x").await;
     complete(&store, "k", id, vec![only]).await.unwrap();
+}
+
+/// Has a mover of epoch 2 die over the one key, after so many commits on single drives.
+async fn move_in_part(shore: &Shore, homes: &[Home], commits: usize) {
+    let left = Arc::new(AtomicUsize::new(commits));
+    let sets = [(&shore.old, 0), (&shore.new, 1)];
+    let sets = sets.map(|(rig, pool)| mortal_set(rig, pool, &left, &[]));
+    let mover = Store::new(deployment(), sets.into(), Arc::new(Nobody));
+    mover.set_homes(homes);
+    grant(&mover, 2);
+    assert_eq!(mover.relocate(&|| true).await.left, 1);
 }
 
 /// The drives that have a row of this kind of the key `k`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, Identity, Register, RowsRequest, Twin, Want};
+use drive::{Drive, Fault, Identity, Register, RowsRequest, Twin, Want};
 use futures_util::StreamExt;
 use store::{
     Body, Delete, Deleted, Error, Expect, Found, Holders, ListPage, ListRequest, Nobody,
@@ -316,4 +316,12 @@ pub(crate) fn flip(
 pub(crate) async fn identity(store: &Store, name: &str) -> (Order, Order, DataId) {
     let head = find(store, name).await.unwrap().head;
     (head.born, head.order, head.data)
+}
+
+/// Takes a drive offline that is none of these.
+pub(crate) fn lose_another<'r>(rig: &'r Rig, these: &[&Twin]) -> &'r Twin {
+    let is_other = |twin: &&Twin| !these.iter().any(|it| std::ptr::eq(*it, *twin));
+    let other = rig.twins.iter().find(is_other).unwrap();
+    other.fail(Fault::Offline);
+    other
 }

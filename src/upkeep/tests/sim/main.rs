@@ -46,7 +46,7 @@ const WORLDS_MAX: u64 = 10_000;
 /// Bytes of the heap that may outlast a world: what a process or a thread makes once, which is some 500.
 const LEFT_MAX: i64 = 2 << 10;
 /// `docs/soak.md` says what each of them found.
-const ONCE_WRONG: [u64; 18] = [
+const ONCE_WRONG: [u64; 19] = [
     134_154_788_678_073,
     3_746_309_295_346,
     23_418_312_994_780,
@@ -65,6 +65,7 @@ const ONCE_WRONG: [u64; 18] = [
     950_000_009_391,
     73_643_256_412_249,
     199_608_578_835_105,
+    271_188_690_765_203,
 ];
 
 /// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
