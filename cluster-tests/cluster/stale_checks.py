@@ -244,6 +244,7 @@ def copies_of_running_nodes_serve_once_they_are_trusted_and_later_ones_are_not()
             for node in lab.nodes:
                 node.spawn()
             soon("the log says what helps", lambda: logged(last, "recover --trust-drives"), 60)
+            soon("it answers", lambda: read(last, bucket, key) is not None, 60)
             equal(read(last, bucket, key), 503, "still nothing is read")
             lab.kill()
 
