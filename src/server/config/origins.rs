@@ -41,22 +41,11 @@ impl Origins {
 
     /// What a page of this origin is told, if it is allowed.
     pub(crate) fn allow<'a>(&self, origin: &'a str) -> Option<&'a str> {
-        let found = self.0.iter().find(|pattern| fits(pattern, origin))?;
+        // No origin has a question mark, and here it is no wildcard.
+        let fits = |pattern: &&String| !pattern.contains('?') && auth::is_like(pattern, origin);
+        let found = self.0.iter().find(fits)?;
         Some(if found == ANY { ANY } else { origin })
     }
-}
-
-fn fits(pattern: &str, origin: &str) -> bool {
-    let Some((pattern, end)) = pattern.rsplit_once(ANY) else {
-        return pattern == origin;
-    };
-    let mut pieces = pattern.split(ANY);
-    let begin = pieces.next().unwrap_or_default();
-    let rest = origin
-        .strip_prefix(begin)
-        .and_then(|rest| rest.strip_suffix(end));
-    let behind = |rest| pieces.try_fold(rest, |rest: &str, piece| Some(rest.split_once(piece)?.1));
-    rest.and_then(behind).is_some()
 }
 
 #[cfg(test)]
@@ -84,5 +73,6 @@ mod tests {
             assert_eq!(origins.allow(origin), None, "{origin}");
             assert_eq!(Origins::parse("'*'").allow(origin), Some(ANY));
         }
+        assert_eq!(Origins::parse("https://?.org").allow("https://a.org"), None);
     }
 }
