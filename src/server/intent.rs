@@ -152,17 +152,7 @@ pub(crate) fn check_pools(state: &State, formed: &Formed) -> Result<BTreeSet<u16
     let known = state.seats.keys().map(|(pool, set, _)| (*pool, *set));
     let known: BTreeSet<(u16, u16)> = known.collect();
     let named: BTreeSet<(u16, u16)> = formed.sets.iter().map(|set| set.at).collect();
-    let is_known = |seat: &Arc<Seat>| {
-        let DriveSeat {
-            pool,
-            set,
-            place,
-            drive,
-        } = seat_of(&seat.identity());
-        let kept = state.seats.get(&(pool, set, place));
-        // A ledger that was restored does not know yet whose the seats are.
-        kept.is_some_and(|kept| kept.drive == drive || kept.drive.is_empty())
-    };
+    let is_known = |seat: &Arc<Seat>| its_seat(state, &seat.identity()).is_some();
     let is_other = |set: &&Set<Arc<Seat>>| !set.seats.iter().any(is_known);
     let mut added = BTreeSet::new();
     for pool in named.iter().map(|(pool, _)| *pool) {
@@ -230,12 +220,15 @@ async fn claim_seats(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError
     Ok(())
 }
 
+/// A drive's seat, unless the ledger has another drive there. One that was restored does not know yet whose the seats are.
+fn its_seat<'s>(state: &'s State, at: &Identity) -> Option<&'s ledger::Seat> {
+    let kept = state.seats.get(&(at.pool, at.set, at.place));
+    kept.filter(|kept| kept.drive.is_empty() || kept.drive == at.drive.to_string())
+}
+
 /// Whether an operator has this very drive vote as it is.
 pub(crate) fn is_trusted(state: &State, at: &Identity) -> bool {
-    let kept = state.seats.get(&(at.pool, at.set, at.place));
-    // A ledger that was restored does not know yet whose the seats are.
-    let is_its = |kept: &ledger::Seat| kept.drive.is_empty() || kept.drive == at.drive.to_string();
-    kept.is_some_and(|kept| kept.trusted && is_its(kept))
+    its_seat(state, at).is_some_and(|kept| kept.trusted)
 }
 
 /// Has the drives vote that an operator trusts. That is used up for those that are away, too: they may forget more.
