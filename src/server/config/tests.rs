@@ -1,0 +1,200 @@
+//! Whole command lines and environments, read.
+
+use super::*;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+fn read(line: &str, pairs: &[(&str, &str)]) -> Result<Config, String> {
+    let variables: BTreeMap<String, String> = pairs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    let line = format!("sarsen {line}");
+    let arguments = line.split_whitespace().map(OsString::from);
+    load(arguments, &variables).map_err(|error| error.to_string())
+}
+
+#[test]
+fn wrong_flags_stop_the_start_in_one_line() {
+    let flags = [
+        ("server --ftp address=:8021 /d", "--ftp: not implemented"),
+        ("server --sftp address=:8022 /d", "--sftp: not implemented"),
+        ("server --config c.yaml", "--config: not implemented"),
+        ("server -C /etc/minio /d", "--config-dir: not implemented"),
+        ("server --interface eth0 /d", "--interface: not implemented"),
+        (
+            "server --address 9000 /d",
+            "--address: \"9000\" is not HOST:PORT or :PORT",
+        ),
+        (
+            "server --idle-timeout 5 /d",
+            "--idle-timeout: \"5\" is not a duration such as 30s",
+        ),
+        ("server --tls on /d", "--tls: \"on\" is not \"auto\""),
+        ("server", "no drives: name at least one directory"),
+    ];
+    for (line, message) in flags {
+        assert_eq!(read(line, &[]).unwrap_err(), message, "{line}");
+    }
+}
+
+#[test]
+fn wrong_variables_stop_the_start_in_one_line() {
+    let variables = [
+        ("SARSEN_DEV", "maybe", "\"maybe\" is not on or off"),
+        ("MINIO_ADDRESS", "x", "\"x\" is not HOST:PORT or :PORT"),
+        (
+            "SARSEN_REGION",
+            "a b",
+            "\"a b\" is not a region of letters, digits, '-' and '_'",
+        ),
+        (
+            "MINIO_DOMAIN",
+            "a..b",
+            "\"a..b\" is not a list of domain names",
+        ),
+        (
+            "MINIO_API_REQUESTS_MAX",
+            "-1",
+            "\"-1\" is not a number of requests",
+        ),
+        (
+            "MINIO_API_REQUESTS_DEADLINE",
+            "10",
+            "\"10\" is not a duration such as 10s",
+        ),
+        ("SARSEN_LOG_FORMAT", "xml", "\"xml\" is not human or json"),
+        (
+            "MINIO_PROMETHEUS_AUTH_TYPE",
+            "none",
+            "\"none\" is not jwt or public",
+        ),
+        (
+            "MINIO_HEAL_BITROTSCAN",
+            "0m",
+            "\"0m\" is not on, off, or months such as 1m",
+        ),
+        (
+            "SARSEN_CLUSTER_SECRET",
+            "hush",
+            "not 32 bytes as base64 or hexadecimal digits",
+        ),
+        (
+            "MINIO_KMS_SECRET_KEY",
+            "mine:hush",
+            "not NAME:KEY, with 32 bytes as base64",
+        ),
+        (
+            "MINIO_STORAGE_CLASS_OPTIMIZE",
+            "x",
+            "neither availability nor capacity",
+        ),
+        ("SARSEN_VOLUME", "/d", "no such setting"),
+    ];
+    for (name, value, message) in variables {
+        let error = read("server /d", &[(name, value)]).unwrap_err();
+        assert_eq!(error, format!("{name}: {message}"));
+    }
+}
+
+#[test]
+fn an_upload_has_a_second_at_least() {
+    for end in ["EXPIRY", "CLEANUP_INTERVAL"] {
+        let name = format!("MINIO_API_STALE_UPLOADS_{end}");
+        for value in ["0", "999ms", "1y"] {
+            let error = read("server /d", &[(&name, value)]).unwrap_err();
+            let text = format!("{name}: \"{value}\" is not a duration such as 24h, ");
+            assert!(error.starts_with(&text), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_bare_start_has_safe_defaults() {
+    let config = read("server /d", &[]).unwrap();
+    assert_eq!(
+        config.address,
+        Address {
+            host: String::new(),
+            port: 9000
+        }
+    );
+    assert_eq!(
+        (config.tls, config.root, config.region),
+        (Tls::Plain, None, None)
+    );
+    assert_eq!(config.metrics, MetricsAccess::Token);
+    assert_eq!(config.warnings, Vec::<String>::new());
+    assert_eq!(config.pace, Pace::default());
+    assert_eq!(config.limits.head_wait, Duration::from_secs(10));
+    assert_eq!(
+        config.output.filter,
+        "info,openraft=error,openraft::core::raft_core=off,openraft::replication=off"
+    );
+}
+
+#[test]
+fn flags_and_variables_are_heard() {
+    let variables = [
+        ("MINIO_ROOT_USER", "admin"),
+        ("MINIO_ROOT_PASSWORD", "123456789012"),
+        ("MINIO_REGION_NAME", "eu-1"),
+        ("MINIO_DOMAIN", "S3.example.org, b.example.org"),
+        ("MINIO_API_REQUESTS_MAX", "64"),
+        ("MINIO_STS_DURATION", "12h"),
+        ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
+        ("MINIO_ADDRESS", ":1"),
+        ("MINIO_HEAL_BITROTSCAN", "2m"),
+        ("MINIO_API_STALE_UPLOADS_EXPIRY", "36h"),
+        ("MINIO_API_STALE_UPLOADS_CLEANUP_INTERVAL", "1m30s"),
+        ("SARSEN_LOG", "debug"),
+    ];
+    let line = "--json --anonymous server -S /none --address 127.0.0.1:7000 --console-address :9001 --memlimit 1GB /d{1...4}";
+    let config = read(line, &variables).unwrap();
+    assert_eq!(
+        config.address,
+        Address {
+            host: "127.0.0.1".to_owned(),
+            port: 7000
+        }
+    );
+    assert_eq!(
+        config.root.map(|root| root.access_key).as_deref(),
+        Some("admin")
+    );
+    assert_eq!(config.region.as_deref(), Some("eu-1"));
+    assert_eq!(config.domains, ["s3.example.org", "b.example.org"]);
+    assert_eq!(config.limits.requests_max, Some(64));
+    let life = config.limits.session_life;
+    assert_eq!(life, Some(Duration::from_secs(12 * 3600)));
+    assert_eq!(config.metrics, MetricsAccess::Public);
+    let pace = Pace {
+        scrub_every: Duration::from_secs(60 * 24 * 3600),
+        uploads_age_max: Duration::from_secs(36 * 3600),
+        expire_every: Duration::from_secs(90),
+        ..Pace::default()
+    };
+    assert_eq!(config.pace, pace);
+    assert_eq!(config.output.format, LogFormat::Json);
+    assert_eq!(config.output.banner, Banner::Anonymous);
+    assert_eq!(config.output.filter, "debug");
+    assert_eq!(
+        config.warnings,
+        [
+            "--console-address is ignored: the console is not there yet",
+            "--memlimit is ignored: there is nothing that it could change",
+            "/none holds no public.crt and private.key",
+        ]
+    );
+}
+
+#[test]
+fn a_configuration_prints_no_secret() {
+    let hidden = "open-sesame-open-sesame";
+    let variables = [
+        ("MINIO_ROOT_USER", "admin"),
+        ("MINIO_ROOT_PASSWORD", hidden),
+    ];
+    let config = read("server /d", &variables).unwrap();
+    assert!(!format!("{config:?}").contains(hidden));
+}
