@@ -10,6 +10,7 @@ mod error;
 mod facts;
 mod members;
 mod pulse;
+mod sieve;
 mod wire;
 
 pub use error::Error;

@@ -6,28 +6,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState,
-    Version, spawn_chitchat,
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, Deserializable, FailureDetectorConfig,
+    Heartbeat, NodeState, Version, spawn_chitchat,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::error;
+use tracing::{error, warn};
 use types::{NodeId, StartId};
 
 use crate::error::Error;
 use crate::facts::Facts;
 use crate::pulse::Pulse;
+use crate::sieve::{DEAD_KEPT, Sieve};
 use crate::wire::{self, Inbox, Post};
 
 /// How often a node tells others what it knows, and looks at what it was told. Each node talks to
 /// three or four others a round, so news takes two rounds through a dozen of nodes. With
 /// [`crate::pulse::SILENT_BEATS_MAX`] a dead process is noticed after 1.0 to 1.3 seconds.
 const BEAT: Duration = Duration::from_millis(100);
-/// What is known of a dead process is forgotten after this time, and spread for half of it: a
-/// process that is started over and over must not fill the messages.
-const DEAD_KEPT: Duration = Duration::from_secs(60);
 /// No key is ever deleted, so this does not matter.
 const DELETED_KEPT: Duration = Duration::from_secs(3600);
 
@@ -76,7 +74,8 @@ impl Members {
         }
         let config = config(me, start, cluster.clone(), &nodes);
         let known = nodes.clone();
-        let (inbox, wire) = Inbox::new(cluster, nodes, post);
+        let sieve = Arc::new(Sieve::new((me, start)));
+        let (inbox, wire) = Inbox::new(cluster, nodes, Arc::clone(&sieve), post);
         let gossip = spawn_chitchat(config, Vec::new(), &wire).await;
         let gossip = gossip.map_err(|error| Error::Protocol(error.to_string()))?;
         let ended = gossip.termination_watcher();
@@ -97,6 +96,8 @@ impl Members {
             gossip: gossip.chitchat(),
             facts: said,
             parts: 0,
+            version: 0,
+            sieve,
             pulse: Pulse::default(),
             said: BTreeMap::new(),
             seen: Arc::clone(&seen),
@@ -140,7 +141,7 @@ impl Members {
 
     /// Whether the protocol has ended. Then all others look dead here, and this node does there.
     pub fn has_ended(&self) -> bool {
-        self.watcher.is_finished()
+        self.watcher.is_finished() || self.heart.is_finished()
     }
 
     /// How many messages were refused.
@@ -201,6 +202,9 @@ struct Heart {
     facts: watch::Receiver<Facts>,
     /// Into how many parts the drives were cut when they were published last.
     parts: usize,
+    /// The version at which this process left its own state.
+    version: Version,
+    sieve: Arc<Sieve>,
     pulse: Pulse,
     /// What each process said, and the version of its state that said so.
     said: BTreeMap<(NodeId, StartId), ((Version, Version), Facts)>,
@@ -213,12 +217,9 @@ impl Heart {
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             beats.tick().await;
-            let news = self.news();
             let gossip = Arc::clone(&self.gossip);
             let mut gossip = gossip.lock().await;
-            for (key, value) in news {
-                gossip.self_node_state().set(key, value);
-            }
+            self.speak(gossip.self_node_state());
             let heartbeats = self.listen(gossip.node_states().values());
             drop(gossip);
             self.pulse.beat(&heartbeats);
@@ -226,15 +227,28 @@ impl Heart {
         }
     }
 
-    /// What is to be published, if anything is.
-    fn news(&mut self) -> Vec<(String, String)> {
-        if !self.facts.has_changed().unwrap_or(false) {
-            return Vec::new();
+    /// Publishes what is new, and outbids what was made up about this process. No other can tell that from the truth, and
+    /// who believes too high a heartbeat takes the process for dead until it has counted so far.
+    fn speak(&mut self, own: &mut NodeState) {
+        let believed = self.sieve.believed();
+        if believed > own.heartbeat().into()
+            && let Ok(heartbeat) = Heartbeat::deserialize(&mut &believed.to_le_bytes()[..])
+        {
+            warn!(
+                believed,
+                "gossip told of a heartbeat that this node never had"
+            );
+            own.try_set_heartbeat(heartbeat);
         }
-        let facts = self.facts.borrow_and_update();
-        let values = facts.values(self.parts);
-        self.parts = self.parts.max(facts.parts());
-        values
+        // The protocol lets others change even the state of this process.
+        if own.max_version() != self.version || self.facts.has_changed().unwrap_or(false) {
+            let facts = self.facts.borrow_and_update();
+            for (key, value) in facts.values(self.parts) {
+                own.set(key, value);
+            }
+            self.parts = self.parts.max(facts.parts());
+            self.version = own.max_version();
+        }
     }
 
     /// Takes in what processes said, and gives their heartbeats.

@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
-use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
+use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::debug;
 use types::NodeId;
+
+use crate::sieve::Sieve;
 
 /// The longest message that is taken.
 const MESSAGE_LEN_MAX: usize = 64 << 10;
@@ -23,10 +25,6 @@ const INBOX_MESSAGES_MAX: usize = 256;
 /// The upper half of all made-up addresses: `fd00::/64`.
 const NETWORK: u128 = 0xfd00 << 112;
 const PORT: u16 = 1;
-/// Magic number, version and kind, with which each message begins.
-const HEAD_LEN: usize = 4;
-/// No process lives to count so far. Who believed it would hear nothing new of that one any more.
-const HEARTBEAT_MAX: u64 = 1 << 48;
 
 /// Takes messages to other nodes, best effort. It never waits, and what it cannot send it drops.
 pub trait Post: Send + Sync + 'static {
@@ -53,6 +51,7 @@ pub(crate) fn node(address: SocketAddr) -> Option<NodeId> {
 pub(crate) struct Inbox {
     cluster: String,
     nodes: BTreeSet<NodeId>,
+    sieve: Arc<Sieve>,
     messages: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
     refused: AtomicU64,
 }
@@ -62,6 +61,7 @@ impl Inbox {
     pub(crate) fn new(
         cluster: String,
         nodes: BTreeSet<NodeId>,
+        sieve: Arc<Sieve>,
         post: Arc<dyn Post>,
     ) -> (Self, Wire) {
         let (messages, arrived) = mpsc::channel(INBOX_MESSAGES_MAX);
@@ -73,6 +73,7 @@ impl Inbox {
         let inbox = Self {
             cluster,
             nodes,
+            sieve,
             messages,
             refused: AtomicU64::new(0),
         };
@@ -81,62 +82,40 @@ impl Inbox {
 
     /// Takes a message, or refuses and counts it.
     pub(crate) fn receive(&self, from: NodeId, message: &[u8]) {
-        match self.read(from, message) {
-            Ok(message) => {
-                // A full inbox loses messages; gossip says it all again.
-                let _ = self.messages.try_send((address(from), message));
-            }
-            Err(reason) => {
-                self.refused.fetch_add(1, Ordering::Relaxed);
-                debug!(%from, len = message.len(), reason, "gossip refused");
-            }
+        if let Err(reason) = self.take(from, message) {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            debug!(%from, len = message.len(), reason, "gossip refused");
         }
     }
 
-    /// How many messages were refused.
+    /// How many messages were refused, whole or in part.
     pub(crate) fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    fn read(&self, from: NodeId, message: &[u8]) -> Result<ChitchatMessage, &'static str> {
+    fn take(&self, from: NodeId, message: &[u8]) -> Result<(), &'static str> {
         if !self.nodes.contains(&from) {
             return Err("from a stranger");
         }
         if message.len() > MESSAGE_LEN_MAX {
             return Err("too long");
         }
-        let mut rest = message;
+        let sifted = self.sieve.sift(message).ok_or("poisoned")?;
+        let mut rest = sifted.as_slice();
         let read = ChitchatMessage::deserialize(&mut rest).map_err(|_| "not gossip")?;
-        match &read {
-            _ if !rest.is_empty() => Err("more than a message"),
-            ChitchatMessage::Syn { cluster_id, .. } if *cluster_id != self.cluster => {
-                Err("of another cluster")
-            }
-            ChitchatMessage::Syn { .. } | ChitchatMessage::SynAck { .. } => {
-                check_digest(message).map(|()| read).ok_or("poisoned")
-            }
-            _ => Ok(read),
+        if !rest.is_empty() {
+            return Err("more than a message");
+        }
+        if matches!(&read, ChitchatMessage::Syn { cluster_id, .. } if *cluster_id != self.cluster) {
+            return Err("of another cluster");
+        }
+        // A full inbox loses messages; gossip says it all again.
+        let _ = self.messages.try_send((address(from), read));
+        match sifted.len() < message.len() {
+            true => Err("of too many processes"),
+            false => Ok(()),
         }
     }
-}
-
-/// Passes a message whose digest, which comes first, tells only of processes that there can be. The protocol keeps whatever
-/// a digest names, and does not show what is in one.
-fn check_digest(message: &[u8]) -> Option<()> {
-    let rest = &mut message.get(HEAD_LEN..)?;
-    for _ in 0..u16::deserialize(rest).ok()? {
-        let id = ChitchatId::deserialize(rest).ok()?;
-        if *id.node_id != node(id.gossip_advertise_addr)?.to_string() {
-            return None;
-        }
-        let heartbeat = u64::deserialize(rest).ok()?;
-        if heartbeat >= HEARTBEAT_MAX {
-            return None;
-        }
-        // Two versions follow. An honest node repeats those that it was told, so they speak against nobody.
-        *rest = rest.get(16..)?;
-    }
-    Some(())
 }
 
 /// A transport with one socket, which is opened once.

@@ -213,6 +213,98 @@ async fn lost_messages_and_a_stall_make_nobody_look_dead() {
     assert_eq!(before, after, "somebody looked dead for a while");
 }
 
+fn process(node: u64, start: u64) -> ChitchatId {
+    let address = format!("[fd00::{node:x}]:1").parse().expect("an address");
+    ChitchatId::new(node.to_string(), start, address)
+}
+
+/// An answer with a digest, and an empty delta.
+fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> Bytes {
+    let (mut entries, mut count) = (Vec::new(), 0_u16);
+    for process in processes {
+        process.serialize(&mut entries);
+        entries.extend([heartbeat, 0, 0].into_iter().flat_map(u64::to_le_bytes));
+        count += 1;
+    }
+    let head = [0x53, 0xb0, 0, 1];
+    [&head[..], &count.to_le_bytes(), &entries, &[0]]
+        .concat()
+        .into()
+}
+
+/// A message that tells what a process said, and up to which version it deleted keys.
+fn delta(process: ChitchatId, deleted: u64, said: &[Vec<u8>]) -> Bytes {
+    let mut delta = vec![0];
+    process.serialize(&mut delta);
+    delta.extend([deleted, 0].into_iter().flat_map(u64::to_le_bytes));
+    delta.extend(said.concat());
+    [&[0x53, 0xb0, 0, 2][..], &block(2, &delta), &[0]]
+        .concat()
+        .into()
+}
+
+fn block(tag: u8, bytes: &[u8]) -> Vec<u8> {
+    let len = u16::try_from(bytes.len()).expect("a short block");
+    [&[tag][..], &len.to_le_bytes(), bytes].concat()
+}
+
+fn value(key: &str, value: &str, version: u64) -> Vec<u8> {
+    let mut said = vec![1];
+    key.to_owned().serialize(&mut said);
+    value.to_owned().serialize(&mut said);
+    [&said[..], &version.to_le_bytes(), &[0]].concat()
+}
+
+fn newest(version: u64) -> Vec<u8> {
+    [&[2][..], &version.to_le_bytes()].concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_made_up_about_a_node_is_outbid() {
+    let network = Arc::new(Network::default());
+    let all = network.cluster(4).await;
+    let facts = Facts {
+        applied: 9,
+        ..Facts::default()
+    };
+    all[1].publish(&facts);
+    until(&all[0], 1_000, |view| view[1].facts == facts).await;
+    let liar = NodeId::new(4);
+    let everybody = (1..=4).map(|node| process(node, 100 * node));
+    all[0].receive(liar, digest(everybody, 1 << 40));
+    all[0].receive(
+        liar,
+        delta(process(2, 200), 0, &[value("node", "{}", 1 << 40)]),
+    );
+    until(&all[0], 1_000, |view| view[1].facts != facts).await;
+    for _ in 0..50 {
+        sleep(Duration::from_millis(100)).await;
+        assert!(all.iter().all(|members| members.living().count() == 4));
+    }
+    assert!(all.iter().all(|members| members.view()[1].facts == facts));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_of_processes_that_never_were_ends_no_gossip() {
+    let network = Arc::new(Network::default());
+    let all = network.cluster(3).await;
+    for (members, first) in all.iter().zip([1000, 2000, 3000]) {
+        let crowd = (first..first + 500).map(|start| process(3, start));
+        members.receive(NodeId::new(3), digest(crowd, 1));
+    }
+    sleep(Duration::from_secs(2)).await;
+    for members in &all {
+        assert!(!members.has_ended());
+        assert_eq!(alive(&members.view()), [1, 2, 3]);
+    }
+    assert!(all.iter().any(|members| members.refused() > 0));
+    // Nobody takes a new process while the crowd is remembered.
+    network.stop(2).await;
+    network.start(2, 7, 3).await;
+    let new = |view: &[Member]| view[1].alive && view[1].start == StartId::new(7);
+    until(&all[0], 200_000, new).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
     let network = Arc::new(Network::default());
@@ -221,16 +313,16 @@ async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
     // Magic number, version, kind (an empty delta), end of it.
     let good = Bytes::from_static(&[0x53, 0xb0, 0, 2, 0]);
     let foreign = b"\x53\xb0\0\0\0\0\x05\0other";
-    // An answer with a digest of one process at the address of node 2, and an empty delta.
-    let digest = |name: String, heartbeat: u64| {
-        let mut message = vec![0x53, 0xb0, 0, 1, 1, 0];
-        ChitchatId::new(name, 7, "[fd00::2]:1".parse().unwrap()).serialize(&mut message);
-        message.extend([heartbeat, 0, 0].into_iter().flat_map(u64::to_le_bytes));
-        message.push(0);
-        Bytes::from(message)
+    let misnamed = ChitchatId {
+        node_id: "x".repeat(40_000).into(),
+        ..process(2, 7)
     };
+    // A block of a few bytes that are 63,000.
+    let packed = zstd::bulk::compress(&newest(5).repeat(7000), 0).unwrap();
+    let bomb = [&good[..4], &block(1, &packed).repeat(100), &[0]].concat();
     members.receive(friend, good.clone());
-    members.receive(friend, digest(friend.to_string(), 5));
+    members.receive(friend, digest([process(2, 7)], 5));
+    members.receive(friend, delta(process(2, 7), 0, &[value("a", "b", 5)]));
     assert_eq!(members.refused(), 0);
     let bad = [
         (stranger, good.clone()),
@@ -238,8 +330,15 @@ async fn what_is_no_gossip_of_this_cluster_is_refused_and_counted() {
         (friend, Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")),
         (friend, Bytes::from_static(foreign)),
         (friend, good.slice(..4)),
-        (friend, digest(friend.to_string(), u64::MAX)),
-        (friend, digest("x".repeat(40_000), 5)),
+        (friend, digest([process(2, 7)], u64::MAX)),
+        (friend, digest([misnamed], 5)),
+        (friend, delta(process(1, 100), 0, &[newest(u64::MAX)])),
+        (friend, delta(process(1, 100), 9, &[])),
+        (
+            friend,
+            delta(process(1, 100), 0, &[value("a", "b", 9), newest(8)]),
+        ),
+        (friend, bomb.into()),
         (friend, [&good[..], b"x"].concat().into()),
         (friend, [&good[..], &[0; 64 << 10]].concat().into()),
     ];
