@@ -15,6 +15,7 @@ use crate::answering::{Seated, unreadable};
 use crate::codec;
 use crate::fault::refusal;
 use crate::host::Host;
+use crate::reader::PIECE_LEN_MAX;
 use crate::wire;
 use crate::wire::answer::Answer;
 
@@ -108,13 +109,16 @@ impl Holding {
     /// Begins to read.
     pub(crate) fn read(&self, number: u64, read: wire::ReadRequest) -> Result<(), Refused> {
         let reader = self.held.get(&read.held).ok_or_else(unreadable)?;
+        let len = usize::try_from(read.len).ok();
         let read = Read {
             number,
             reader: Arc::clone(reader.as_ref().map_err(Clone::clone)?),
             read: ShardRead {
                 data: read.data.ok_or_else(unreadable)?.into(),
                 offset: read.offset,
-                len: usize::try_from(read.len).map_err(|_| unreadable())?,
+                len: len
+                    .filter(|len| *len <= PIECE_LEN_MAX)
+                    .ok_or_else(unreadable)?,
                 direct: read.direct,
             },
         };

@@ -20,7 +20,7 @@ use crate::wire::question::Question;
 /// How long a read may take.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 /// Longer reads are made in pieces.
-const PIECE_LEN_MAX: usize = 2 << 20;
+pub(crate) const PIECE_LEN_MAX: usize = 2 << 20;
 
 /// Shard files that stay on the other node as long as this lives. A long read outlives restarts of that node: then they are
 /// held anew, if they are still there.

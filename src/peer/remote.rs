@@ -222,7 +222,7 @@ impl RemoteSeat {
         let mut client = self.client(&self.node.calls).await?;
         let pages = client.scan(wire::ScanRequest {
             to,
-            start: scan.start.into(),
+            start: Bytes::copy_from_slice(&scan.start),
             prefix: scan.prefix.into(),
             delimiter: scan.delimiter.map(|bytes| Bytes::copy_from_slice(&bytes)),
             want: Some(scan.want.into()),
@@ -234,7 +234,11 @@ impl RemoteSeat {
         while let Some(page) = pages.message().await.transpose() {
             pages::add_scan(&mut whole, page.map_err(|refused| self.error(&refused))?)?;
         }
-        Ok(whole)
+        // Who reads on would ask for ever.
+        match whole.next.as_ref().is_some_and(|next| *next <= scan.start) {
+            true => Err(UNREADABLE),
+            false => Ok(whole),
+        }
     }
 
     async fn discard(&self, discard: Discard) -> Result<(), Error> {
