@@ -107,7 +107,7 @@ def a_node_with_another_root_credential_stays_outside(plan):
 @needs(3)
 def the_root_credential_is_not_enough_where_nodes_are_given_a_secret(plan):
     secret = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    stays_outside(plan, "cluster secret", "another root credential", everywhere=secret,
+    stays_outside(plan, "cluster secret", "another root credential or cluster secret", everywhere=secret,
                   root=lambda root: dict(root.items() - secret.items()))
 
 

@@ -165,6 +165,12 @@ async fn converse(
     receive(&mut stream, ANSWER_LEN_MAX).await
 }
 
+/// From where a caller comes, for the log.
+pub fn caller(stream: &server::TlsStream<Socket>) -> String {
+    let address = stream.get_ref().0.get_ref().peer_addr();
+    address.map_or_else(|_| "no address".to_owned(), |at| at.ip().to_string())
+}
+
 /// Answers the one question of a caller that knows the key. The handshake was done under
 /// [`join_server_config`].
 pub async fn host<A: Future<Output = Vec<u8>>>(

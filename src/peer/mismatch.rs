@@ -1,5 +1,6 @@
 //! Handshakes between nodes that fail because somebody was set up wrongly: no waiting mends those.
 
+use std::fmt::Arguments;
 use std::io;
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use rustls::Error::{AlertReceived, InvalidCertificate};
 use rustls::{AlertDescription, CertificateError};
 use tokio::time::Instant;
 
+use crate::join::JoinError;
+
 /// Nodes try again every second; the log says it this often.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// Tells the log of certificates that do not go together, now and then.
+/// Tells the log of certificates or credentials that do not go together, now and then.
 #[derive(Default)]
 pub struct Mismatches {
     told: Mutex<Option<Instant>>,
@@ -20,11 +23,26 @@ pub struct Mismatches {
 impl Mismatches {
     /// A handshake with the node at `address` failed, whichever side began it.
     pub fn note(&self, address: &str, error: &io::Error) {
-        let Some(why) = mismatch(error) else { return };
+        if let Some(why) = mismatch(error) {
+            self.tell(format_args!("the node at {address} {why}"));
+        }
+    }
+
+    /// A caller who had to prove that he knows `what` was not answered. Anybody may connect and hang up, as often as he likes.
+    pub fn turn_away(&self, address: &str, what: &str, error: &JoinError) {
+        match error {
+            JoinError::Stranger => self.tell(format_args!(
+                "a caller at {address} was turned away: he has another {what}"
+            )),
+            _ => tracing::debug!(address, %error, "a caller got no answer"),
+        }
+    }
+
+    fn tell(&self, line: Arguments<'_>) {
         let mut told = self.told.lock();
         if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
             *told = Some(Instant::now());
-            tracing::warn!("the node at {address} {why}");
+            tracing::warn!("{line}");
         }
     }
 }

@@ -85,6 +85,7 @@ pub(crate) struct Gate {
     /// What serves other nodes, and how they know this one.
     host: OnceLock<(Arc<Host>, Credentials)>,
     mismatches: Mismatches,
+    strangers: Arc<Mismatches>,
 }
 
 impl Gate {
@@ -99,6 +100,7 @@ impl Gate {
             is_behind: AtomicBool::new(false),
             host: OnceLock::new(),
             mismatches: Mismatches::default(),
+            strangers: Arc::default(),
         }))
     }
 
@@ -157,6 +159,7 @@ impl Entrance for Gate {
         let founder = self.founder.get().cloned();
         let may_tell = !self.is_behind.load(Ordering::Acquire);
         let root = self.root.get().cloned();
+        let (strangers, caller) = (Arc::clone(&self.strangers), peer::join::caller(&stream));
         Box::pin(async move {
             let Some(founder) = founder else { return };
             let root = match root {
@@ -171,7 +174,7 @@ impl Entrance for Gate {
                 answer.unwrap_or_default()
             };
             if let Err(error) = peer::join::host(stream, key, answer).await {
-                tracing::warn!(%error, "a node that wants to join was turned away");
+                strangers.turn_away(&caller, "root credential or cluster secret", &error);
             }
         })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use admin::{Follow, HealOrder, ServiceAction, Watch};
 use bytes::Bytes;
-use peer::{Answer, Answers, Host, JoinKey, OPERATOR_ALPN, Service};
+use peer::{Answer, Answers, Host, JoinKey, Mismatches, OPERATOR_ALPN, Service};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::server::TlsStream;
@@ -111,7 +111,11 @@ impl Desk {
     /// Answers from now on, for this node. Others may ask it through their host.
     pub(crate) fn open(&self, node: Arc<ThisNode>, host: Option<&Host>) {
         let key = RootKey::new(Arc::clone(&node.ledger), None);
-        let clerk = Arc::new(Clerk { node, key });
+        let clerk = Arc::new(Clerk {
+            node,
+            key,
+            strangers: Mismatches::default(),
+        });
         if let Some(host) = host {
             host.offer(Service::Node, Arc::new(Counter(Arc::clone(&clerk))));
         }
@@ -134,8 +138,11 @@ impl Entrance for Desk {
                 return;
             };
             let answer = async |request: Vec<u8>| clerk.answer(&request).await;
+            let caller = peer::join::caller(&stream);
             if let Err(error) = peer::join::host(stream, &key, answer).await {
-                tracing::warn!(%error, "an operator's command was turned away");
+                clerk
+                    .strangers
+                    .turn_away(&caller, "root credential", &error);
             }
         })
     }
@@ -155,6 +162,7 @@ impl Answers for Counter {
 struct Clerk {
     node: Arc<ThisNode>,
     key: RootKey,
+    strangers: Mismatches,
 }
 
 impl Clerk {
