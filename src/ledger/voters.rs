@@ -31,6 +31,8 @@ const TEND_PAUSE: Duration = Duration::from_millis(500);
 const TEND_WAIT: Duration = Duration::from_secs(5);
 /// Entries by which a node may lag behind that becomes a voter.
 const LAG_MAX: u64 = 100;
+/// How long a voter is not heard of before another node gets its vote: longer than a restart takes.
+const AWAY_MAX: Duration = Duration::from_secs(60);
 /// How often a node says that it waits for others to learn from.
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
@@ -59,10 +61,12 @@ pub(crate) async fn wait_for_teachers(config: &LedgerConfig) {
 
 /// Brings this node to the ledger, and others as long as it leads.
 pub(crate) async fn tend(ledger: Weak<Ledger>) {
+    let mut away = Away::new();
     loop {
         let Some(ledger) = ledger.upgrade() else {
             return;
         };
+        away = ledger.away_after(&away);
         let pause = if ledger.newcomer.load(Ordering::SeqCst) {
             if let Err(error) = ledger.arrive().await {
                 tracing::warn!(%error, "this node does not come to the ledger yet");
@@ -70,7 +74,7 @@ pub(crate) async fn tend(ledger: Weak<Ledger>) {
             MEET_PAUSE
         } else {
             if ledger.leads()
-                && let Ok(Err(error)) = timeout(TEND_WAIT, ledger.take_in()).await
+                && let Ok(Err(error)) = timeout(TEND_WAIT, ledger.take_in(&away)).await
             {
                 tracing::warn!(%error, "the ledger does not take a node in yet");
             }
@@ -80,6 +84,9 @@ pub(crate) async fn tend(ledger: Weak<Ledger>) {
         sleep(pause).await;
     }
 }
+
+/// The nodes that do not live, and since when.
+type Away = BTreeMap<u64, Instant>;
 
 /// What a newcomer hears from the others.
 enum Met {
@@ -108,14 +115,22 @@ impl Ledger {
         state.seats.is_empty() || pools.any(|pool| state.has_pool(*pool))
     }
 
-    /// The nodes that may vote from now on: not those that only have pools which are emptied, since they may leave.
-    fn candidates(&self) -> Vec<u64> {
+    fn away_after(&self, before: &Away) -> Away {
+        let living = (self.live)();
+        let is_away = |node: &&u64| **node != self.node && !living.contains(node);
+        let since = |node: &u64| before.get(node).copied().unwrap_or_else(Instant::now);
+        let away = self.nodes.keys().filter(is_away);
+        away.map(|node| (*node, since(node))).collect()
+    }
+
+    /// Those of the nodes that `count` that may vote from now on: not those that only have pools which are emptied, since they may leave.
+    fn candidates(&self, count: impl Fn(&u64) -> bool) -> Vec<u64> {
         let state = self.view();
         let stays = |pool: &u16| state.has_pool(*pool) && !state.pools.drained.contains(pool);
         let stay = self
             .nodes
             .iter()
-            .filter(|(_, node)| node.pools.iter().any(stays));
+            .filter(|(number, node)| count(number) && node.pools.iter().any(stays));
         let stay = spread(stay);
         if stay.is_empty() {
             self.founders().into_iter().collect()
@@ -246,7 +261,7 @@ impl Ledger {
     }
 
     /// As the leader: takes in a node that is not a member, lets those vote that learned enough, and others go.
-    async fn take_in(&self) -> Result<(), Error> {
+    async fn take_in(&self, away: &Away) -> Result<(), Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         let metrics = self.raft.metrics().borrow().clone();
         let members = metrics.membership_config.membership();
@@ -279,8 +294,18 @@ impl Ledger {
             let matching: Option<LogId<u64>> = progress.get(node).copied().flatten();
             matching.is_some_and(|matching| matching.index + LAG_MAX >= last)
         };
-        let next = next_voters(&voters, &self.candidates(), learned);
+        let candidates = self.candidates(|_| true);
+        let mut next = next_voters(&voters, &candidates, learned);
+        if next == voters && candidates.len() > VOTERS_MAX {
+            let counts = |node: &u64| {
+                away.get(node)
+                    .is_none_or(|since| since.elapsed() < AWAY_MAX)
+            };
+            let is_fit = |node: &u64| !away.contains_key(node) && learned(node);
+            next = pass_a_vote(&voters, &self.candidates(counts), is_fit);
+        }
         if next != voters {
+            tracing::info!(voters = ?next, "other nodes vote in the ledger from now on");
             let changed = self.raft.change_membership(next, true);
             changed.await.map_err(|error| failed(&error))?;
         }
@@ -323,9 +348,37 @@ fn next_voters(
     }
 }
 
+/// The voters after one of them, who is not among the first candidates, has given his vote to one who is. So a node that is gone
+/// loses it, and has it back when it returns: else the votes would gather on few hosts. Never are fewer voters fit than before.
+fn pass_a_vote(
+    voters: &BTreeSet<u64>,
+    candidates: &[u64],
+    is_fit: impl Fn(&u64) -> bool,
+) -> BTreeSet<u64> {
+    let first: BTreeSet<u64> = candidates.iter().copied().take(VOTERS_MAX).collect();
+    let taker = first.difference(voters).find(|node| is_fit(node));
+    let giver = voters.difference(&first).min_by_key(|node| is_fit(node));
+    let mut next = voters.clone();
+    if let Some((giver, taker)) = giver.zip(taker) {
+        next.remove(giver);
+        next.insert(*taker);
+    }
+    next
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vote_goes_only_to_a_node_that_is_fit() {
+        let voters: BTreeSet<u64> = [1, 2, 3, 4, 5, 8, 9].into();
+        let all = Vec::from_iter(1..=9);
+        let passed = |unfit: &[u64]| pass_a_vote(&voters, &all, |node| !unfit.contains(node));
+        assert_eq!(passed(&[6, 7, 9]), voters);
+        assert_eq!(passed(&[6, 9]), [1, 2, 3, 4, 5, 7, 8].into());
+        assert_eq!(passed(&[1]), [1, 2, 3, 4, 5, 6, 9].into());
+    }
 
     #[test]
     fn no_host_of_three_has_most_votes() {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use drive::Fault;
 use futures_util::future::join_all;
-use ledger::{Command, Grant, ProposeError, Refusal};
+use ledger::{Command, DriveSeat, Grant, ProposeError, Refusal};
 use net::{Cluster, create};
 use tokio::time::{sleep, timeout};
 
@@ -337,6 +337,40 @@ async fn the_eighth_node_learns() {
     for node in 1..=8 {
         assert!(cluster.ledger(node).view().buckets.contains_key("bucket"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn learners_vote_for_nodes_that_are_gone_until_these_return() {
+    let cluster = Cluster::form(9).await;
+    let (pool, set, place, drive) = Default::default();
+    let form = Command::Form {
+        deployment: String::new(),
+        drives: vec![DriveSeat {
+            pool,
+            set,
+            place,
+            drive,
+        }],
+        homes: Vec::new(),
+    };
+    cluster.ledger(9).propose(form).await.unwrap();
+    let voters = || Vec::from_iter(cluster.ledger(9).voters());
+    cluster.crash(1).await;
+    cluster.crash(2).await;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(voters(), Vec::from_iter(1..=7), "they may be restarting");
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(voters(), Vec::from_iter(3..=9));
+    // Five of the first seven are gone now.
+    for node in 3..=5 {
+        cluster.crash(node).await;
+    }
+    sleep(SOON).await;
+    cluster.ledger(9).propose(create("bucket")).await.unwrap();
+    join_all((1..=5).map(|node| cluster.start(node))).await;
+    sleep(SOON).await;
+    assert_eq!(voters(), Vec::from_iter(1..=7));
+    assert!(cluster.ledger(1).view().buckets.contains_key("bucket"));
 }
 
 #[tokio::test]

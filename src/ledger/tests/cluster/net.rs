@@ -8,8 +8,8 @@ use std::time::Duration;
 use drive::{Drive, Twin};
 use futures_util::future::join_all;
 use ledger::{
-    Call, ClusterSecret, Command, Ledger, LedgerConfig, Objection, Remains, State, Wire, WireError,
-    meet,
+    Call, ClusterSecret, Command, Ledger, LedgerConfig, NodeConfig, Objection, Remains, State,
+    Wire, WireError, meet,
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -144,6 +144,10 @@ impl Cluster {
 
     pub(crate) async fn start(&self, node: u64) {
         let net = Arc::clone(&self.net);
+        let in_pool = NodeConfig {
+            pools: [0].into(),
+            ..NodeConfig::default()
+        };
         let config = LedgerConfig {
             added: Default::default(),
             fewer: false,
@@ -155,7 +159,7 @@ impl Cluster {
             nodes: self
                 .drives
                 .keys()
-                .map(|node| (*node, Default::default()))
+                .map(|node| (*node, in_pool.clone()))
                 .collect(),
             left: Default::default(),
             wire: Arc::new(Line {
