@@ -147,7 +147,7 @@ fn forbidden() -> Response<Full<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{Phase, SetHealth};
+    use crate::health::{Majority, Phase, SetHealth};
     use crate::metrics::HealFacts;
     use types::Geometry;
 
@@ -173,6 +173,7 @@ mod tests {
             HealthView {
                 phase: Phase::Serving,
                 sets: vec![set],
+                majority: Majority::Ample,
                 default_classes: true,
             }
         }

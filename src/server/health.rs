@@ -116,6 +116,30 @@ impl SetHealth {
     }
 }
 
+/// What the ledger's majority means for writes. It grants slots, so where more nodes than voters may die, drives do not tell all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Majority {
+    /// Most voters live, also without this node.
+    Ample,
+    /// Not without this node. Or they do not even with it, but all holders of slots live.
+    Scant,
+    /// Some slots have no living holder, and nobody can grant them.
+    Missed,
+}
+
+impl Majority {
+    /// With so many `voters`, of which so many are `living`, and so many of these are `others` than this node.
+    pub(crate) fn of(voters: usize, living: usize, others: usize, all_held: bool) -> Self {
+        if 2 * others > voters {
+            Self::Ample
+        } else if all_held || 2 * living > voters {
+            Self::Scant
+        } else {
+            Self::Missed
+        }
+    }
+}
+
 /// A node and the sets as it sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthView {
@@ -123,11 +147,17 @@ pub(crate) struct HealthView {
     pub(crate) phase: Phase,
     /// Every set of every pool; none while drives are not open.
     pub(crate) sets: Vec<SetHealth>,
+    pub(crate) majority: Majority,
     /// Whether the storage classes are the default ones.
     pub(crate) default_classes: bool,
 }
 
 impl HealthView {
+    /// Whether every key can be written.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.majority != Majority::Missed && self.sets.iter().all(SetHealth::is_writable)
+    }
+
     /// Whether enough drives would be left without the node whose drives count as local. Those that are read-only count: they
     /// may be of nodes that stop, which must not wait for each other.
     pub(crate) fn can_spare_node(&self) -> bool {
@@ -175,9 +205,10 @@ pub(crate) fn answer(probe: Probe, view: &HealthView) -> Answer {
                 .push(("x-minio-read-quorum", most(&SetHealth::read_quorum)));
             answer
         }
-        Probe::Write => with_write_headers(plain(all(SetHealth::is_writable), 503), view),
+        Probe::Write => with_write_headers(plain(view.is_writable(), 503), view),
         Probe::Maintenance => {
-            with_write_headers(plain(all(SetHealth::serves_without_node), 412), view)
+            let is_spare = view.majority == Majority::Ample && all(SetHealth::serves_without_node);
+            with_write_headers(plain(is_spare, 412), view)
         }
     }
 }
@@ -233,6 +264,7 @@ mod tests {
         HealthView {
             phase,
             sets,
+            majority: Majority::Ample,
             default_classes: true,
         }
     }
@@ -246,6 +278,21 @@ mod tests {
             Probe::Read,
         ]
         .map(|probe| answer(probe, view).status)
+    }
+
+    #[test]
+    fn drives_do_not_suffice_where_nobody_can_grant_slots() {
+        let told = |living, others, all_held| {
+            let view = HealthView {
+                majority: Majority::of(7, living, others, all_held),
+                ..view(Phase::Serving, vec![set(8, 4, 12, 1)])
+            };
+            [Probe::Write, Probe::Maintenance].map(|probe| answer(probe, &view).status)
+        };
+        assert_eq!(told(5, 4, false), [200, 200]);
+        assert_eq!(told(4, 3, false), [200, 412]);
+        assert_eq!(told(3, 3, true), [200, 412]);
+        assert_eq!(told(3, 3, false), [503, 412]);
     }
 
     #[test]

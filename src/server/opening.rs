@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::front::probed;
-use crate::health::{HealthView, Phase, Probe};
+use crate::health::{HealthView, Majority, Phase, Probe};
 use crate::listen::{Caller, Service};
 
 const STARTING: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
@@ -84,6 +84,7 @@ fn starting(path: &str, query: Option<&str>) -> Response<Full<Bytes>> {
             &HealthView {
                 phase: Phase::Starting,
                 sets: Vec::new(),
+                majority: Majority::Ample,
                 default_classes: true,
             },
         );

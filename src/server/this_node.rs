@@ -12,7 +12,7 @@ use drive::{Drive, Status};
 use futures_util::future::join_all;
 use http::HeaderMap;
 use kms::Keyring;
-use ledger::Ledger;
+use ledger::{Lease, Ledger};
 use members::{DriveFact, Member, Members};
 use placement::Classes;
 use store::Store;
@@ -27,7 +27,7 @@ use crate::colleagues::Colleagues;
 use crate::follow::Sources;
 use crate::form::{Formed, Set};
 use crate::front::Node;
-use crate::health::{HealthView, Phase, SetHealth};
+use crate::health::{HealthView, Majority, Phase, SetHealth};
 use crate::inventory::Inventory;
 use crate::listen::Caller;
 use crate::machine::{device_counters, machine};
@@ -251,6 +251,18 @@ impl ThisNode {
         }
     }
 
+    /// How the ledger's voters are, with that node for this one.
+    fn majority(&self, members: &Members, node: NodeId) -> Majority {
+        let process = |member: Member| (member.node.as_u64(), member.start.as_u64());
+        let living: BTreeMap<u64, u64> = members.living().map(process).collect();
+        let voters = self.ledger.voters();
+        let alive = voters.iter().filter(|voter| living.contains_key(voter));
+        let others = alive.clone().filter(|voter| **voter != node.as_u64());
+        let is_held = |lease: &Lease| living.get(&lease.node) == Some(&lease.start);
+        let all_held = self.ledger.view().leases.iter().all(is_held);
+        Majority::of(voters.len(), alive.count(), others.count(), all_held)
+    }
+
     /// How all looks from here, with the drives of that node as the local ones.
     fn health_around(&self, node: NodeId) -> HealthView {
         let members = self.colleagues.as_ref().map(Colleagues::members);
@@ -281,6 +293,7 @@ impl ThisNode {
         HealthView {
             phase,
             sets: used.map(set).collect(),
+            majority: members.map_or(Majority::Ample, |members| self.majority(members, node)),
             default_classes: self.default_classes(),
         }
     }

@@ -185,7 +185,7 @@ fn cluster(page: &mut Page, facts: &Facts) {
     let online = drives().filter(|drive| drive.online).count();
     let (all, (living, nodes)) = (drives().count(), facts.nodes);
     let sum = |bytes: fn(&DriveFacts) -> u64| -> u64 { drives().map(bytes).sum() };
-    let healthy = facts.health.sets.iter().all(|set| set.is_writable());
+    let healthy = facts.health.is_writable();
     // Of each set's bytes, the part that is not parity, as far as nobody asks for another class.
     let usable = |bytes: fn(&DriveFacts) -> u64| -> u64 {
         let part = |drive: &DriveFacts| {

@@ -3,7 +3,7 @@ use std::time::Duration;
 use types::Geometry;
 
 use super::*;
-use crate::health::{HealthView, Phase, SetHealth};
+use crate::health::{HealthView, Majority, Phase, SetHealth};
 
 fn facts() -> Facts {
     let drive = |path: &str, online| DriveFacts {
@@ -34,6 +34,7 @@ fn facts() -> Facts {
         health: HealthView {
             phase: Phase::Serving,
             sets: vec![set],
+            majority: Majority::Ample,
             default_classes: true,
         },
         drives: vec![drive("/d1", true), drive("/d2", false)],
