@@ -1,5 +1,7 @@
 //! Answers of a set's drives about one register, and what they show together.
 
+use std::cmp::Reverse;
+
 use types::{Head, Kind, Order, VersionId};
 
 use crate::left_out::{Rule, left_out};
@@ -72,13 +74,13 @@ impl Ballot {
     /// A voting drive answered; no rows mean "absent". A drive votes unless it is empty, joining,
     /// or refused as foreign or rolled back. An unreadable index block is no vote.
     pub fn voted(&mut self, place: usize, rows: Vec<Sighting>) {
-        self.answer(place, Answer::Voted(rows));
+        self.answer(place, Answer::Voted(in_order(rows)));
     }
 
     /// A drive that is not rebuilt yet answered: its copies count, what it lacks proves nothing
     /// (rule 10).
     pub fn joining(&mut self, place: usize, rows: Vec<Sighting>) {
-        self.answer(place, Answer::Joining(rows));
+        self.answer(place, Answer::Joining(in_order(rows)));
     }
 
     /// No answer is to come of this place. Never "absent".
@@ -111,12 +113,36 @@ impl Ballot {
         self.places(|answer| matches!(answer, Answer::Voted(_) | Answer::Joining(_)))
     }
 
-    /// The rows that a place answered; none if it did not.
+    /// The rows that a place answered, newest born first, then newest order first; none if it did not.
     pub fn rows_of(&self, place: usize) -> &[Sighting] {
         match self.answers.get(place) {
             Some(Answer::Voted(rows) | Answer::Joining(rows)) => rows,
             _ => &[],
         }
+    }
+
+    /// The places that answered with this row.
+    pub fn holders(&self, head: &Head) -> Places {
+        let holds = |place: &usize| {
+            let rows = born_at(self.rows_of(*place), head.born);
+            rows.iter().any(|row| row.head == *head)
+        };
+        (0..self.drives()).filter(holds).collect()
+    }
+
+    /// The rows of one version that a place answered. A history may be long: only the null version, which has several births, is
+    /// looked for in all of it.
+    pub(crate) fn of_version(
+        &self,
+        place: usize,
+        version: VersionId,
+    ) -> impl Iterator<Item = &Head> {
+        let rows = match version {
+            VersionId::Null => self.rows_of(place),
+            VersionId::Born(born) => born_at(self.rows_of(place), born),
+        };
+        let heads = rows.iter().map(|row| &row.head);
+        heads.filter(move |head| head.version == version)
     }
 
     /// Whether enough drives voted for any decision at all.
@@ -147,7 +173,7 @@ impl Ballot {
             rows.map(move |row| (place, *row))
         };
         let mut sightings: Vec<_> = (0..self.drives()).flat_map(of_place).collect();
-        sightings.sort_by_key(|(_, row)| std::cmp::Reverse((row.head.born, row.head.order)));
+        sightings.sort_by_key(|(_, row)| Reverse((row.head.born, row.head.order)));
         let mut seen: Vec<Seen> = Vec::new();
         for (place, row) in sightings {
             match seen.last_mut() {
@@ -187,14 +213,24 @@ impl Ballot {
     }
 }
 
+/// As drives answer them, which nothing here takes on trust.
+fn in_order(mut rows: Vec<Sighting>) -> Vec<Sighting> {
+    rows.sort_by_key(|row| Reverse((row.head.born, row.head.order)));
+    rows
+}
+
+/// Those of rows in order that were born then.
+fn born_at(rows: &[Sighting], born: Order) -> &[Sighting] {
+    let from = rows.partition_point(|row| row.head.born > born);
+    let to = rows.partition_point(|row| row.head.born >= born);
+    rows.get(from..to).unwrap_or_default()
+}
+
 /// Where an answer to [`Want::Current`] may have stopped: the birth of its oldest version, if
 /// that is settled and no tombstone.
 fn floor(rows: &[Sighting]) -> Option<Order> {
-    let born = rows.iter().map(|row| row.head.born).min()?;
-    let newest = rows
-        .iter()
-        .filter(|row| row.head.born == born)
-        .max_by_key(|row| row.head.order)?;
+    let born = rows.last()?.head.born;
+    let newest = born_at(rows, born).first()?;
     (newest.settled && newest.head.kind != Kind::Tombstone).then_some(born)
 }
 

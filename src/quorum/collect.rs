@@ -1,6 +1,8 @@
 //! What may be taken away for good: collected tombstones (rule 8), rows that were never
 //! committed, and rows that a settled newer one of their version replaced (rule 6).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use types::{Epoch, Head, Order};
 
 use crate::ballot::{Ballot, Sighting, Want};
@@ -17,41 +19,30 @@ pub struct Discardable {
     pub rows: Vec<(Order, Order)>,
 }
 
-/// Rule 8. `ballot` holds answers to [`Want::All`], raised to the epoch `now` of the holder's
-/// lease. The rows to discard on every drive, in one entry each: the tombstone, and void rows, which
-/// nothing but its birth may keep from coming back. `None`: not yet. Older rows of its version go
+/// Rule 8. `ballot` holds answers to [`Want::All`], raised to the epoch `now` of the holder's lease. For each tombstone among
+/// `versions` whose time has come, the rows to discard on every drive, in one entry each: the tombstone, and void rows, which
+/// nothing but its birth may keep from coming back. Older rows of its version go
 /// first: on a drive that misses the collection, a later version voids the tombstone, and not them.
-pub fn may_collect(
-    ballot: &Ballot,
-    tombstone: &Decided,
-    now: Epoch,
-) -> Option<Vec<(Order, Order)>> {
-    let head = &tombstone.head;
-    let later = head.order.epoch < now || left_out(Rule::CollectLater);
-    if !tombstone.is_tombstone() || !later {
-        return None;
-    }
-    let is_alone = |place: usize| {
-        let heads = ballot.rows_of(place).iter().map(|row| &row.head);
-        heads.filter(|row| row.version == head.version).eq([head])
+pub fn collectable(ballot: &Ballot, versions: &[Decided], now: Epoch) -> Vec<Vec<(Order, Order)>> {
+    let is_due = |version: &&Decided| {
+        let head = &version.head;
+        let later = head.order.epoch < now || left_out(Rule::CollectLater);
+        let is_alone = |place: usize| ballot.of_version(place, head.version).eq([head]);
+        version.is_tombstone() && later && (0..ballot.drives()).all(is_alone)
     };
-    let on_all = (0..ballot.drives()).all(is_alone);
-    if ballot.voters().len() < ballot.drives() || !on_all {
-        return None;
+    let due: Vec<&Decided> = versions.iter().filter(is_due).collect();
+    if due.is_empty() || ballot.voters().len() < ballot.drives() {
+        return Vec::new();
     }
     let Touch::Decided(history) = first_touch(ballot, Want::All) else {
-        return None;
+        return Vec::new();
     };
-    let goes =
-        |row: &Sighting| row.head.version == head.version || history.void.contains(&row.head);
-    let rows = (0..ballot.drives()).flat_map(|place| ballot.rows_of(place));
-    let mut rows: Vec<_> = rows
-        .filter(|row| goes(row))
-        .map(|row| name(&row.head))
-        .collect();
-    rows.sort_unstable();
-    rows.dedup();
-    Some(rows)
+    let with_void = |tombstone: &Decided| {
+        let rows = history.void.iter().chain([&tombstone.head]);
+        let rows: BTreeSet<_> = rows.map(name).collect();
+        rows.into_iter().collect()
+    };
+    due.into_iter().map(with_void).collect()
 }
 
 /// What a first touch proved to be of no use, by drive: rows older than a committed one of their
@@ -60,23 +51,19 @@ pub fn may_collect(
 /// more shards of a void row and finish it, and a late discard would take one away again.
 /// Leftovers of a drive that joins go at once: it must not vote with them (way 16).
 pub fn discardable(ballot: &Ballot, history: &History) -> Vec<Discardable> {
-    let replaced = |rows: &[Sighting], row: &Head| {
-        history.versions.iter().any(|version| {
-            version.head.version == row.version
-                && version.head.order > row.order
-                && rows.iter().any(|held| held.head == version.head)
-        })
+    let heads = history.versions.iter().map(|version| &version.head);
+    let newest: BTreeMap<_, _> = heads.map(|head| (head.version, head)).collect();
+    let replaced = |place: usize, row: &Head| {
+        let newer = newest.get(&row.version).filter(|it| it.order > row.order);
+        newer.is_some_and(|newer| ballot.holders(newer).contains(place))
     };
-    let voted = |row: &Head| {
-        let mut voters = ballot.voters().iter();
-        voters.any(|place| ballot.rows_of(place).iter().any(|held| held.head == *row))
-    };
+    let voted = |row: &Head| !ballot.holders(row).and(ballot.voters()).is_empty();
     let heard = ballot.voters().len() == ballot.drives() || left_out(Rule::HearAllBeforeDiscard);
     let of_place = |place: usize| {
         let rows = ballot.rows_of(place);
         let goes = |row: &&Sighting| {
-            let void = || history.void.contains(&row.head);
-            (heard || !voted(&row.head)) && void() || replaced(rows, &row.head)
+            let void = history.void.contains(&row.head);
+            void && (heard || !voted(&row.head)) || replaced(place, &row.head)
         };
         let rows: Vec<_> = rows
             .iter()
@@ -102,6 +89,14 @@ mod tests {
             Touch::Decided(history) => history,
             other => panic!("{other:?}"),
         }
+    }
+
+    fn may_collect(
+        ballot: &Ballot,
+        tombstone: &Decided,
+        now: Epoch,
+    ) -> Option<Vec<(Order, Order)>> {
+        collectable(ballot, &[*tombstone], now).pop()
     }
 
     fn later() -> Epoch {

@@ -3,7 +3,7 @@
 
 use types::Geometry;
 
-use crate::ballot::{Ballot, Sighting};
+use crate::ballot::Ballot;
 use crate::history::Decided;
 use crate::places::Places;
 
@@ -49,13 +49,7 @@ pub enum HealPlan {
 /// uploads, and rows made of parts, each of which [`heal_part`] plans.
 pub fn heal(ballot: &Ballot, row: &Decided, shards: &[Shard]) -> HealPlan {
     let all = Places::all(ballot.drives());
-    let holds = |place: &usize| {
-        ballot
-            .rows_of(*place)
-            .iter()
-            .any(|seen: &Sighting| seen.head == row.head)
-    };
-    let holders: Places = ballot.answered().iter().filter(holds).collect();
+    let holders = ballot.holders(&row.head);
     let missing = ballot.answered().without(holders);
     if shards.is_empty() {
         // A tombstone has no more than its head, which is decided: it is written again from that.

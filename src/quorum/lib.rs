@@ -30,7 +30,7 @@ mod testing;
 mod touch;
 
 pub use ballot::{Ballot, Sighting, Want};
-pub use collect::{Discardable, discardable, may_collect};
+pub use collect::{Discardable, collectable, discardable};
 pub use heal::{HealPlan, Shard, heal, heal_part};
 pub use history::{Decided, History};
 #[cfg(feature = "mutants")]

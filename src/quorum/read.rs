@@ -170,9 +170,8 @@ impl<'a> Survey<'a> {
     /// The drives on which the row is the newest of its version.
     fn newest_on(&self, head: &Head) -> Places {
         let newest = |place: &usize| {
-            let of_version = |row: &&Sighting| row.head.version == head.version;
-            let rows = self.ballot.rows_of(*place).iter().filter(of_version);
-            rows.map(|row| &row.head).max_by_key(|row| row.order) == Some(head)
+            let rows = self.ballot.of_version(*place, head.version);
+            rows.max_by_key(|row| row.order) == Some(head)
         };
         self.ballot.answered().iter().filter(newest).collect()
     }

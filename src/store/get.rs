@@ -194,12 +194,7 @@ impl ErasureSet {
         head: &Head,
         asked: &Asked,
     ) -> Result<Arc<Row>, Error> {
-        let has = |answer: &drive::RowAnswer| answer.head == *head;
-        let answers = asked.rows.iter().flatten().flatten();
-        if let Some(row) = answers
-            .filter(|answer| has(answer))
-            .find_map(|answer| answer.row.clone())
-        {
+        if let Some(row) = (0..self.len()).find_map(|place| asked.copy(place, head)?.row.clone()) {
             return Ok(row);
         }
         find_row(self, &spot.register, spot.slot, head).await
@@ -263,11 +258,8 @@ pub(crate) fn want_of(version: Option<VersionId>) -> Want {
 
 /// The inline frames that came with the answers, by place.
 pub(crate) fn frames_of(head: &Head, asked: &Asked) -> Vec<Option<Bytes>> {
-    let frame = |rows: &Option<drive::Rows>| {
-        let row = rows.as_ref()?.iter().find(|answer| answer.head == *head)?;
-        row.inline.clone()
-    };
-    asked.rows.iter().map(frame).collect()
+    let frame = |place| asked.copy(place, head)?.inline.clone();
+    (0..asked.rows.len()).map(frame).collect()
 }
 
 impl Found {

@@ -13,10 +13,10 @@ use std::time::Duration;
 use drive::{Discard, Fence, Register, Rows, RowsRequest, Space, Want};
 use futures_util::future::join_all;
 use quorum::{
-    Ballot, Decided, HealPlan, History, Places, Rule, Shard, Touch, first_touch_without, left_out,
+    Ballot, HealPlan, History, Places, Rule, Shard, Touch, first_touch_without, left_out,
 };
 use tokio::time::{Instant, timeout};
-use types::{BucketId, Head, Kind, ObjectKey, Order, Placed, Slot};
+use types::{BucketId, Head, Kind, ObjectKey, Order, Placed, Slot, VersionId};
 
 use crate::commit::commit_again;
 use crate::counters::Visit;
@@ -91,6 +91,8 @@ impl Healed {
     }
 }
 
+/// Tombstones of one key that go in one entry of a drive's log, which has a longest length.
+const COLLECTED_AT_ONCE: usize = 256;
 /// Each round does one kind of thing; the last one only counts.
 const ROUNDS_MAX: usize = 6;
 
@@ -200,10 +202,10 @@ fn is_whole(rows: &Rows) -> bool {
 /// Whether a null version was replaced by a row of an older birth, and is still there. It may never have been committed, and
 /// comes first in a drive's index: under a floor it would pass for the current one.
 fn is_shadowed(ballot: &Ballot, history: &History) -> bool {
-    let shadows = |row: &Head| {
-        let mut heads = history.versions.iter().map(|version| version.head);
-        heads.any(|head| head.version == row.version && head.born < row.born)
-    };
+    let mut heads = history.versions.iter().map(|version| version.head);
+    let null = heads.find(|head| head.version == VersionId::Null);
+    let shadows =
+        |row: &Head| null.is_some_and(|it| it.version == row.version && it.born < row.born);
     let mut places = ballot.answered().iter();
     places.any(|place| ballot.rows_of(place).iter().any(|row| shadows(&row.head)))
 }
@@ -452,15 +454,17 @@ impl Patient<'_> {
         let moves = self.set.moving.read().contains(self.whose.slot);
         if self.whose.register.space() != Space::Parts && !moves {
             let all: Vec<usize> = (0..self.set.len()).collect();
-            let collectable = |version: &Decided| quorum::may_collect(told, version, lease.epoch);
-            let gone: Vec<_> = history.versions.iter().filter_map(collectable).collect();
+            let gone = quorum::collectable(told, &history.versions, lease.epoch);
+            for some in gone.chunks(COLLECTED_AT_ONCE) {
+                if self.discard_on(lease.fence, &all, &some.concat()).await < all.len() {
+                    // What a drive keeps of them the next look finds void, or spreads and collects again.
+                    healed.clean = false;
+                    return false;
+                }
+                healed.collected += u64::try_from(some.len()).unwrap_or(0);
+            }
             if !gone.is_empty() {
-                let done = self.discard_on(lease.fence, &all, &gone.concat()).await == all.len();
-                let count = if done { gone.len() } else { 0 };
-                healed.collected += u64::try_from(count).unwrap_or(0);
-                // What a drive keeps of them the next look finds void, or spreads and collects again.
-                healed.clean &= done;
-                return done;
+                return true;
             }
         }
         let mut discarded = 0;

@@ -126,6 +126,14 @@ impl Asked {
             rows: vec![None; drives],
         }
     }
+
+    /// What a drive answered of one row, in a history of any length.
+    pub(crate) fn copy(&self, place: usize, head: &Head) -> Option<&RowAnswer> {
+        let rows = self.rows.get(place)?.as_ref()?;
+        let newer = |it: &RowAnswer| (it.head.born, it.head.order) > (head.born, head.order);
+        let found = rows.get(rows.partition_point(newer));
+        found.filter(|answer| answer.head == *head)
+    }
 }
 
 impl ErasureSet {

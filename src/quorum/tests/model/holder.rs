@@ -1,8 +1,8 @@
 //! Holders: first touch, commits, answers.
 
 use quorum::{
-    HealPlan, Sequencer, Shard, Tally, Touch, Verdict, Want, discardable, heal, may_begin,
-    may_collect,
+    HealPlan, Sequencer, Shard, Tally, Touch, Verdict, Want, collectable, discardable, heal,
+    may_begin,
 };
 use types::{Kind as RowKind, Order};
 
@@ -211,10 +211,8 @@ impl Model {
             rows(orders.iter().map(|(_, order)| held(*order)).collect())
         };
         let ballot = self.ballot(&answers);
-        for version in &history.versions {
-            if let Some(gone) = may_collect(&ballot, version, epoch(now)) {
-                next.send(message(Kind::Discard, named(&gone), self.all()));
-            }
+        for gone in collectable(&ballot, &history.versions, epoch(now)) {
+            next.send(message(Kind::Discard, named(&gone), self.all()));
         }
         if self.config.has(Mutant::DiscardUnheard) {
             answers.got = self.all();
