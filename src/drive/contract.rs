@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{DataId, DeploymentId, DriveId, Epoch, Head, Order, Slot};
+use types::{DataId, DeploymentId, DriveId, Epoch, Head, Kind, Order, Slot};
 
 use crate::register::Register;
 
@@ -138,6 +138,20 @@ pub enum Want {
     Exact(Order, Order),
 }
 
+impl Want {
+    /// Whether a list shows a register whose newest row this is. Only behind such a one a scan may skip.
+    pub fn shows(self, newest: &Head) -> bool {
+        match newest.kind {
+            Kind::Object => true,
+            Kind::Marker => self == Self::All,
+            Kind::Tombstone => false,
+        }
+    }
+}
+
+/// Frames come with the rows of a history until so many bytes of them have: it may be of any length.
+pub(crate) const FRAMES_LEN_ENOUGH: usize = 256 << 10;
+
 /// Reads the rows of a register, after raising the fence if one is given.
 #[derive(Debug, Clone)]
 pub struct RowsRequest {
@@ -162,7 +176,7 @@ pub struct RowAnswer {
     /// answer) and for `Want::Exact`, `Want::All`. Of a whole history (`Want::All`) a row that is
     /// damaged is shown by its head alone; else one damaged row fails the request.
     pub row: Option<Arc<Row>>,
-    /// The frame of an inline row; present when `row` is. Not verified: the reader does that.
+    /// The frame of an inline row; present when `row` is, but of a long history only for its first rows. Not verified: the reader does that.
     pub inline: Option<Bytes>,
 }
 

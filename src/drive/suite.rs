@@ -64,6 +64,7 @@ pub trait Subject {
 pub async fn conformance(subject: &mut impl Subject) {
     rows::a_commit_is_read_back_whole(subject).await;
     rows::a_commit_again_succeeds_and_other_data_is_refused(subject).await;
+    rows::a_long_history_comes_with_its_first_frames(subject).await;
     rows::fences_refuse_the_deposed_for_ever(subject).await;
     rows::each_want_returns_its_rows(subject).await;
     rows::latest_walks_to_a_settled_living_version(subject).await;

@@ -510,11 +510,7 @@ impl Patient<'_> {
             self.note_lacking_files(head, &extent, asked, &shards).await;
             return Ok(shards);
         }
-        let state = |place: usize| match asked.ballot.answered().contains(place) {
-            true => self.inline_shard(&extent, head, asked, place),
-            false => Shard::Unknown,
-        };
-        Ok((0..self.set.len()).map(state).collect())
+        Ok(self.inline_shards(&extent, head, asked).await)
     }
 
     /// Tells files that are gone under their rows from those with a flipped bit, which comes alone.
@@ -553,18 +549,26 @@ impl Patient<'_> {
         join_all((0..self.set.len()).map(state)).await
     }
 
-    fn inline_shard(&self, extent: &Extent, head: &Head, asked: &Asked, place: usize) -> Shard {
-        let frames = crate::get::frames_of(head, asked);
-        let mut one = vec![None; self.set.len()];
-        if let (Some(slot), Some(frame)) = (one.get_mut(place), frames.get(place)) {
-            slot.clone_from(frame);
+    /// The state of the frames of an inline row, by place. Those that did not come with a long history are asked for.
+    async fn inline_shards(&self, extent: &Extent, head: &Head, asked: &Asked) -> Vec<Shard> {
+        let judge = |place, frame| inline::state(self.set, extent, place, frame);
+        let state = |place: usize| match asked.copy(place, head) {
+            _ if !asked.ballot.answered().contains(place) => Some(Shard::Unknown),
+            Some(copy) if copy.row.is_some() => Some(judge(place, Some(copy.inline.clone()?))),
+            _ => Some(Shard::Bad),
+        };
+        let mut states: Vec<_> = (0..self.set.len()).map(state).collect();
+        let mut copies = None;
+        while states.contains(&None) {
+            let ask = || self.set.copies(&self.whose.register, self.whose.slot, head);
+            let Some((place, copy)) = copies.get_or_insert_with(ask).next().await else {
+                break;
+            };
+            if let Some(state @ None) = states.get_mut(place) {
+                *state = Some(copy.map_or_else(|state| state, |copy| judge(place, copy.inline)));
+            }
         }
-        let mut shards = vec![None; self.set.len()];
-        inline::open(self.set, extent, &one, &mut shards);
-        if shards.iter().any(Option::is_some) {
-            Shard::Good
-        } else {
-            Shard::Bad
-        }
+        let known = |state: Option<Shard>| state.unwrap_or(Shard::Unknown);
+        states.into_iter().map(known).collect()
     }
 }

@@ -54,6 +54,24 @@ pub(crate) fn open(
     bad
 }
 
+/// Whether what a drive holds in a row is its shard.
+pub(crate) fn state(
+    set: &ErasureSet,
+    extent: &Extent,
+    place: usize,
+    frame: Option<Bytes>,
+) -> Shard {
+    let (mut one, mut shards) = (vec![None; set.len()], vec![None; set.len()]);
+    if let Some(slot) = one.get_mut(place) {
+        *slot = frame;
+    }
+    open(set, extent, &one, &mut shards);
+    match shards.iter().any(Option::is_some) {
+        true => Shard::Good,
+        false => Shard::Bad,
+    }
+}
+
 /// What became of the shards of an inline row.
 pub(crate) struct Gathered {
     /// The good ones, by shard.

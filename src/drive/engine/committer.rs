@@ -188,12 +188,12 @@ impl Crowd {
         }
     }
 
-    /// Takes out those of a slot that are settled now.
+    /// Takes out those of a slot that are settled now, each once.
     pub(super) fn take(&mut self, slot: Slot, settled: &Settled) -> Vec<Arc<Register>> {
         let Some(orders) = self.slots.get_mut(&slot.number()) else {
             return Vec::new();
         };
-        let taken: Vec<_> = orders
+        let mut taken: Vec<_> = orders
             .extract_if(.., |order, _| settled.covers(slot, *order))
             .map(|(_, register)| register)
             .collect();
@@ -201,6 +201,8 @@ impl Crowd {
         if orders.is_empty() {
             self.slots.remove(&slot.number());
         }
+        taken.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        taken.dedup();
         taken
     }
 }

@@ -78,6 +78,7 @@ fn lists(shared: &Shared, register: &Register, data: DataId) -> Result<bool, Err
     let mut listed = false;
     shared.tree().rows(
         bytes,
+        None,
         shared.seal.register_hash(bytes),
         Access::Point,
         |_, value| {

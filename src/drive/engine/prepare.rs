@@ -1,8 +1,9 @@
 //! What each request puts into a batch, and what it is refused for.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{DataId, Kind, Placed};
+use types::{DataId, Kind, Order, Placed, VersionId};
 
 use super::committer::{Change, Committer, DROPS_MAX, NOTES_MAX, Room};
 use super::entry::{self, Standing};
@@ -99,7 +100,9 @@ impl Committer {
         if let Some(highest) = self.highest.get_mut(fence.slot.index()) {
             *highest = order.max(*highest);
         }
-        let crowded = !fresh || self.tree.may_hold(register.as_bytes(), hash);
+        // The first row of a version replaces nothing, however many others the key has.
+        let is_first = row.head.version == VersionId::Born(order);
+        let crowded = !fresh || !is_first && self.tree.may_hold(register.as_bytes(), hash);
         let head = head::encode_head(&row.head, fence.slot);
         let key = &self.shared.log_keys.rows;
         let written = row::put_row(
@@ -263,6 +266,7 @@ impl Committer {
         let mut rows = Vec::new();
         self.tree.rows(
             bytes,
+            None,
             self.shared.seal.register_hash(bytes),
             Access::Point,
             |key, value| {
@@ -274,13 +278,13 @@ impl Committer {
                 true
             },
         )?;
-        for effect in &self.pending.effects {
-            let key = self.pending.key(effect);
-            if !super::tree::is_row_of(bytes, key) {
-                continue;
-            }
-            rows.retain(|held| held.key != key);
-            if let Change::Put(value, row) = &effect.change
+        let effects = self.pending.effects.iter();
+        let changes = effects.map(|effect| (self.pending.key(effect), &effect.change));
+        let mut last = BTreeMap::new();
+        last.extend(changes.filter(|(key, _)| is_row_of(bytes, key)));
+        rows.retain(|held| !last.contains_key(held.key.as_slice()));
+        for (key, change) in last {
+            if let Change::Put(value, row) = change
                 && let Some(value) = head::decode_value(key, value)
             {
                 let (key, row) = (key.to_vec(), row.clone());
@@ -316,10 +320,8 @@ impl Committer {
             return Err(Error::Full);
         }
         let rows = self.rows_of(&discard.register)?;
-        let named = |held: &Held| {
-            let head = &held.value.head;
-            discard.rows.contains(&(head.born, head.order))
-        };
+        let names: BTreeSet<_> = discard.rows.iter().collect();
+        let named = |held: &Held| names.contains(&(held.value.head.born, held.value.head.order));
         let (gone, rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(named);
         self.take_away(&discard.register, &gone, &rest, &discard.keep);
         Ok(())
@@ -337,16 +339,16 @@ impl Committer {
             return;
         };
         let settled = |held: &Held| self.settled.covers(held.value.slot, held.value.head.order);
-        let newer: Vec<_> = rows
-            .iter()
-            .filter(|held| settled(held))
-            .map(|held| held.value.head)
-            .collect();
+        let mut newest: BTreeMap<VersionId, Order> = BTreeMap::new();
+        for Held { value, .. } in rows.iter().filter(|held| settled(held)) {
+            let order = newest.entry(value.head.version).or_insert(Order::ZERO);
+            *order = value.head.order.max(*order);
+        }
         let replaced = |held: &Held| {
             let head = &held.value.head;
-            newer
-                .iter()
-                .any(|newer| newer.version == head.version && newer.order > head.order)
+            newest
+                .get(&head.version)
+                .is_some_and(|newest| *newest > head.order)
         };
         if rows.iter().any(replaced) {
             let (mut gone, mut rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(replaced);
@@ -390,7 +392,11 @@ impl Committer {
             };
             listed.extend(elsewhere);
         }
-        for data in files.into_iter().filter(|data| !listed.contains(data)) {
+        listed.sort_unstable();
+        for data in files
+            .into_iter()
+            .filter(|data| listed.binary_search(data).is_err())
+        {
             self.doom(data);
         }
     }
@@ -511,7 +517,7 @@ impl Committer {
 /// The last 32 bytes of a row's index key.
 fn row_suffix(row: &Row) -> [u8; Register::ROW_LEN] {
     let mut suffix = [0; Register::ROW_LEN];
-    suffix[..16].copy_from_slice(&row.head.born.to_bytes().map(|byte| !byte));
-    suffix[16..].copy_from_slice(&row.head.order.to_bytes().map(|byte| !byte));
+    suffix[..16].copy_from_slice(&descending(row.head.born));
+    suffix[16..].copy_from_slice(&descending(row.head.order));
     suffix
 }

@@ -12,7 +12,8 @@ use super::shared::{FOREIGN_ROW, Part, Shared};
 use super::stats::Counters;
 use super::tree::Tree;
 use crate::contract::{
-    Error, Row, RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow, ShardRead, Want,
+    Error, FRAMES_LEN_ENOUGH, Row, RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow,
+    ShardRead, Want,
 };
 use crate::fault::UNREADABLE;
 use crate::index::Access;
@@ -20,6 +21,8 @@ use crate::register::Register;
 
 /// How often a row that moves away while it is read is looked up again.
 const TRIES: usize = 8;
+/// More rows are not looked at on the thread of whoever asks.
+const ROWS_NOW_MAX: usize = 256;
 
 /// Collects the rows that a request wants, newest first.
 struct Chooser {
@@ -58,7 +61,7 @@ impl Chooser {
                 Choice::Take
             }
             Want::Born(born) if head.born == born => Choice::Take,
-            Want::Born(born) if head.born < born => Choice::Stop,
+            Want::Born(born) | Want::Exact(born, _) if head.born < born => Choice::Stop,
             Want::Null if head.version == VersionId::Null => Choice::Take,
             Want::All => Choice::Take,
             Want::Exact(born, order) if (head.born, head.order) == (born, order) => Choice::Take,
@@ -173,15 +176,25 @@ impl Shared {
         let hash = self.seal.register_hash(register);
         let mut chooser = Chooser::new(request.want);
         let mut found: Vec<Value> = Vec::new();
-        tree.rows(register, hash, access, |_, value| {
+        let from = match request.want {
+            Want::Born(born) | Want::Exact(born, _) => Some(born),
+            Want::Latest | Want::Null | Want::All => None,
+        };
+        let is_too_long = |walked| access == Access::Now && walked > ROWS_NOW_MAX;
+        let mut walked = 0;
+        tree.rows(register, from, hash, access, |_, value| {
             let settled = || self.covers(value.slot, value.head.order);
             match chooser.choose(&value.head, settled) {
                 Choice::Take => found.push(value),
                 Choice::Skip => {}
                 Choice::Stop => return false,
             }
-            true
+            walked += 1;
+            !is_too_long(walked)
         })?;
+        if is_too_long(walked) {
+            return Err(Refusal::NotNow);
+        }
         if matches!(request.want, Want::Exact(..)) && found.is_empty() {
             return Err(Refusal::Failed(Error::Missing));
         }
@@ -189,12 +202,18 @@ impl Shared {
             .iter()
             .position(|value| value.head.kind != Kind::Tombstone);
         let mut rows = Vec::with_capacity(found.len());
+        let mut frames_len = 0;
         for (at, value) in found.iter().enumerate() {
+            let part = match frames_len < FRAMES_LEN_ENOUGH {
+                true => Part::Whole,
+                false => Part::Row,
+            };
             let whole = matches!(request.want, Want::All | Want::Exact(..)) || likely == Some(at);
             let (row, inline) = match whole {
-                true => self.row_or_gap(request, value, access)?,
+                true => self.row_or_gap(request, value, part, access)?,
                 false => (None, None),
             };
+            frames_len += inline.as_ref().map_or(0, Bytes::len);
             let settled = self.covers(value.slot, value.head.order);
             rows.push(RowAnswer {
                 head: value.head,
@@ -212,10 +231,11 @@ impl Shared {
         &self,
         request: &RowsRequest,
         value: &Value,
+        part: Part,
         access: Access,
     ) -> Result<Found, Refusal> {
         let register = request.register.as_bytes();
-        let read = match self.read_row(register, value, access) {
+        let read = match self.read_row(register, value, part, access) {
             Err(Refusal::Moved) if self.is_there(register, value)? => {
                 Err(Error::Corrupt("row lies in a segment that is gone").into())
             }
@@ -233,18 +253,25 @@ impl Shared {
     /// Whether the index leads to the same place still.
     fn is_there(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
         let (hash, mut there) = (self.seal.register_hash(register), false);
+        let born = value.head.born;
         self.tree()
-            .rows(register, hash, Access::Point, |_, current| {
+            .rows(register, Some(born), hash, Access::Point, |_, current| {
                 there |= current.at == value.at;
-                !there
+                !there && current.head.born == born
             })?;
         Ok(there)
     }
 
-    fn read_row(&self, register: &[u8], value: &Value, access: Access) -> Result<Found, Refusal> {
+    fn read_row(
+        &self,
+        register: &[u8],
+        value: &Value,
+        part: Part,
+        access: Access,
+    ) -> Result<Found, Refusal> {
         let read = match access {
-            Access::Now => self.read_log_now(value.at, Part::Whole),
-            Access::Point | Access::Scan => self.read_log(value.at, Part::Whole).map(Some),
+            Access::Now => self.read_log_now(value.at, part),
+            Access::Point | Access::Scan => self.read_log(value.at, part).map(Some),
         };
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
@@ -261,7 +288,8 @@ impl Shared {
             files: entry.file_ids().collect(),
             tail: Bytes::copy_from_slice(entry.tail()),
         };
-        let inline = (value.at.inline_len > 0).then(|| bytes.into_frame());
+        let has_frame = part == Part::Whole && value.at.inline_len > 0;
+        let inline = has_frame.then(|| bytes.into_frame());
         Ok((Some(Arc::new(row)), inline))
     }
 
@@ -287,7 +315,7 @@ impl Shared {
         if self.segments.is_sound(value.at.segment) {
             return Ok(false);
         }
-        match self.read_row(register, value, Access::Point) {
+        match self.read_row(register, value, Part::Whole, Access::Point) {
             Err(Refusal::Moved) => self.is_there(register, value),
             read => Ok(matches!(read, Err(Refusal::Failed(Error::Corrupt(_))))),
         }
@@ -420,12 +448,7 @@ impl<'s> Page<'s> {
         let (from, first_row) = self.register.take()?;
         let delimiter = self.scan.delimiter.as_deref()?;
         let newest = self.page.rows.get(first_row)?;
-        let shown = match newest.head.kind {
-            Kind::Object => true,
-            Kind::Marker => self.scan.want == Want::All,
-            Kind::Tombstone => false,
-        };
-        if !shown || !settled.covers(self.slot, newest.head.order) {
+        if !self.scan.want.shows(&newest.head) || !settled.covers(self.slot, newest.head.order) {
             return None;
         }
         let register = self.page.names.get(from..)?;

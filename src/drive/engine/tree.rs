@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use types::Order;
 
 use super::head::{Value, decode_value};
 use crate::contract::Error;
@@ -67,15 +68,17 @@ impl Tree {
             .map(|(_, value)| value.to_vec()))
     }
 
-    /// All rows of a register, newest first, as long as `more` wants them.
+    /// The rows of a register, all or from a birth on, newest first, as long as `more` wants them.
     pub(super) fn rows(
         &self,
         register: &[u8],
+        from: Option<Order>,
         hash: RegisterHash,
         access: Access,
         mut more: impl FnMut(&[u8], Value) -> bool,
     ) -> Result<(), Error> {
-        let mut walk = self.walk_at(register, hash, access)?;
+        let start = from.map(|born| [register, &descending(born)].concat());
+        let mut walk = self.walk_at(start.as_deref().unwrap_or(register), hash, access)?;
         while let Some((key, value)) = walk.next_under(register)? {
             if !is_row_of(register, key) {
                 break;
@@ -87,6 +90,11 @@ impl Tree {
         }
         Ok(())
     }
+}
+
+/// An order as it is in a row's key: the newest comes first.
+pub(super) fn descending(order: Order) -> [u8; 16] {
+    order.to_bytes().map(|byte| !byte)
 }
 
 /// Whether `key` is a row's key of this register. Registers are prefixes of no other registers,

@@ -85,6 +85,24 @@ pub(super) async fn a_commit_again_succeeds_and_other_data_is_refused(subject: &
     );
 }
 
+pub(super) async fn a_long_history_comes_with_its_first_frames(subject: &mut impl Subject) {
+    let hand = hand(subject).await;
+    let register = object("long");
+    let draft = |sequence| Draft::new(sequence).inline(100 << 10);
+    for sequence in 1..=5 {
+        hand.commit(&register, &draft(sequence)).await;
+    }
+    let rows = hand.rows(&register, Want::All).await;
+    assert!(rows.iter().all(|answer| answer.row.is_some()));
+    let framed: Vec<bool> = rows.iter().map(|answer| answer.inline.is_some()).collect();
+    assert_eq!(framed, [true, true, true, false, false]);
+    let rows = hand.rows(&register, Want::Exact(at(2), at(2))).await;
+    assert!(
+        rows[0].inline == draft(2).inline,
+        "the others are asked for"
+    );
+}
+
 pub(super) async fn fences_refuse_the_deposed_for_ever(subject: &mut impl Subject) {
     let hand = hand(subject).await;
     let register = object("fenced");

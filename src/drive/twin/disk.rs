@@ -8,8 +8,8 @@ use bytes::Bytes;
 use types::{DataId, Epoch, Kind, Order, Placed, Slot, VersionId};
 
 use crate::contract::{
-    Commit, Committed, Discard, Error, Fence, MetaWrite, Row, RowAnswer, Rows, RowsRequest, Scan,
-    ScanPage, ScanRow, Settles, ShardRead, Want,
+    Commit, Committed, Discard, Error, FRAMES_LEN_ENOUGH, Fence, MetaWrite, Row,
+    RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow, Settles, ShardRead, Want,
 };
 use crate::register::Register;
 
@@ -136,6 +136,7 @@ impl Disk {
         let likely = wanted
             .iter()
             .position(|stored| stored.row.head.kind != Kind::Tombstone);
+        let mut frames_len = 0;
         let answer = |(at, stored): (usize, &&Stored)| {
             let mut whole =
                 matches!(request.want, Want::All | Want::Exact(..)) || likely == Some(at);
@@ -145,11 +146,14 @@ impl Disk {
                 }
                 whole = false;
             }
+            let inline = stored.inline.clone();
+            let inline = inline.filter(|_| whole && frames_len < FRAMES_LEN_ENOUGH);
+            frames_len += inline.as_ref().map_or(0, Bytes::len);
             Ok(RowAnswer {
                 head: stored.row.head,
                 settled: self.settled(request.slot, stored),
                 row: whole.then(|| Arc::clone(&stored.row)),
-                inline: stored.inline.clone().filter(|_| whole),
+                inline,
             })
         };
         wanted.iter().enumerate().map(answer).collect()
@@ -447,14 +451,8 @@ impl Disk {
 
     /// Whether a register surely shows in a list: see `suite`, "Delimiters".
     fn lives(&self, rows: &[&Stored], want: Want) -> bool {
-        rows.first().is_some_and(|stored| {
-            let shown = match stored.row.head.kind {
-                Kind::Object => true,
-                Kind::Marker => want == Want::All,
-                Kind::Tombstone => false,
-            };
-            shown && self.settled(stored.slot, stored)
-        })
+        rows.first()
+            .is_some_and(|stored| want.shows(&stored.row.head) && self.settled(stored.slot, stored))
     }
 
     fn first_shelf(&self, start: &[u8], prefix: &[u8]) -> Option<&Shelf> {
