@@ -67,6 +67,7 @@ struct State {
     seed: u64,
     /// Counts crashes: files being staged do not survive one.
     life: u64,
+    scans: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,6 +87,7 @@ impl Twin {
             waiting: VecDeque::new(),
             seed,
             life: 0,
+            scans: 0,
         };
         Self {
             identity: Arc::new(identity),
@@ -169,6 +171,11 @@ impl Twin {
         state.truth = state.truth.take().map(|_| Box::default());
         state.waiting.clear();
         state.life += 1;
+    }
+
+    /// How many pages it was asked for.
+    pub fn scans(&self) -> u64 {
+        self.state.lock().scans
     }
 
     /// The shard files that are not removed, in order.
@@ -332,6 +339,7 @@ impl Drive for Twin {
 
     fn scan(&self, scan: Scan) -> Reply<ScanPage> {
         self.answer(move |state| {
+            state.scans += 1;
             state
                 .check(Access::Read)
                 .and_then(|()| state.disk.scan(&scan))

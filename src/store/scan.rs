@@ -53,12 +53,17 @@ impl Cursor {
 /// A cursor, and the place of a drive that is asked for its next page.
 type Ask = (usize, usize);
 
+/// A list that needs more pages than it thought asks for longer ones, up to so many rows.
+const GROWN_ROWS_MAX: usize = 1_000;
+
 const TOO_FEW: Error = Error::Unavailable("too few drives answer");
 
 /// The merged scan of one set.
 pub(crate) struct SetScan {
     pub(crate) set: Arc<ErasureSet>,
     cursors: Vec<Cursor>,
+    /// The cursors whose drive may have skipped names behind the register that was shown last.
+    skippers: Vec<usize>,
     spare: Vec<usize>,
     scan: Scan,
 }
@@ -94,6 +99,7 @@ impl SetScan {
         let mut this = Self {
             set: Arc::clone(set),
             cursors: Vec::new(),
+            skippers: Vec::new(),
             spare,
             scan,
         };
@@ -120,6 +126,8 @@ impl SetScan {
                 return Ok(());
             }
             self.fetch(due).await?;
+            let rows = self.scan.rows_max;
+            self.scan.rows_max = rows.saturating_mul(2).min(GROWN_ROWS_MAX).max(rows);
         }
     }
 
@@ -215,9 +223,11 @@ impl SetScan {
         self.refill().await
     }
 
-    /// Reads every drive again from an index key: what it skipped matters after all.
+    /// Reads again from an index key, right behind the last register, the drives that took that for one to be shown: what they
+    /// skipped matters after all.
     pub(crate) async fn rewind(&mut self, start: &[u8]) -> Result<(), Error> {
-        for cursor in &mut self.cursors {
+        let cursors = self.cursors.iter_mut().enumerate();
+        for (_, cursor) in cursors.filter(|(number, _)| self.skippers.contains(number)) {
             cursor.page = ScanPage {
                 next: Some(start.to_vec()),
                 ..ScanPage::default()
@@ -252,8 +262,13 @@ impl SetScan {
         }
         let listing = V::decide(self.set.len(), &answers);
         drop(answers);
-        for cursor in &mut self.cursors {
+        self.skippers.clear();
+        for (number, cursor) in self.cursors.iter_mut().enumerate() {
             if cursor.register() == Some(first.as_slice()) {
+                // Settled or not: it may have become so while the drive looked.
+                let newest = cursor.page.rows.get(cursor.at);
+                let is_shown = newest.is_some_and(|row| self.scan.want.shows(&row.head));
+                self.skippers.extend(is_shown.then_some(number));
                 cursor.at = cursor.group_end();
             }
         }
