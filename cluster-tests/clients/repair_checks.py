@@ -72,6 +72,25 @@ def as_many_drives_as_there_is_parity_are_replaced_at_once():
 
 
 @check
+def an_object_that_is_lost_keeps_no_drive_from_voting():
+    with Server(variables=PUBLIC) as server:
+        bucket, want = fill(server)
+        for size in KIB, 300 * KIB:
+            server.client().put_object(Bucket=bucket, Key=f"reduced-{size}", Body=body("reduced", size), StorageClass="REDUCED_REDUNDANCY")
+        for gone in (server.drives[:2], server.drives[2:]):
+            server.stop()
+            for drive in gone:
+                empty(drive)
+            server.start()
+            soon("all vote", lambda: (server.metric("sarsen_drives_joining"), server.metric("sarsen_versions_lost")) == (0, 2), HEAL_SECONDS)
+            equal(server.metric("sarsen_healed"), 0, "healed")
+        for size in KIB, 300 * KIB:
+            server.client().delete_object(Bucket=bucket, Key=f"reduced-{size}")
+        verify(server, bucket, want, "all drives replaced")
+        healed(server)
+
+
+@check
 def a_rebuild_that_is_killed_is_done_again():
     with Server(variables=PUBLIC) as server:
         bucket, want = fill(server)

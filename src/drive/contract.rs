@@ -111,9 +111,13 @@ pub struct Commit {
     pub register: Arc<Register>,
     /// The row.
     pub row: Arc<Row>,
-    /// For `Placed::Inline`: this drive's frame (32 bytes of hash, then the shard).
+    /// For `Placed::Inline`: this drive's frame (32 bytes of hash, then the shard). Or [`NO_SHARD`].
     pub inline: Option<Bytes>,
 }
+
+/// In the place of a frame: the drive is to hold the row without its shard, be that inline or a file, since it cannot be rebuilt.
+/// A drive that has the row keeps it as it is.
+pub const NO_SHARD: Bytes = Bytes::from_static(&[0]);
 
 /// A commit that is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -248,7 +252,7 @@ pub struct ScanRow {
     pub head: Head,
     /// Whether the drive knows that it is on W drives.
     pub settled: bool,
-    /// Whether the drive knows that it has no more of it than the head: that part of its log is gone. Said for `Want::All` alone.
+    /// Whether the drive knows that it has not all of it: that part of its log is gone, or it came with [`NO_SHARD`]. Said for `Want::All` alone.
     pub bare: bool,
 }
 

@@ -19,9 +19,9 @@ mod suite;
 mod twin;
 
 pub use contract::{
-    Commit, Committed, Discard, Drive, Error, Fence, Identity, MetaWrite, Reply, Row, RowAnswer,
-    Rows, RowsRequest, Scan, ScanPage, ScanRow, SettleMark, Settles, ShardRead, ShardReader, Stage,
-    Staged, Status, Want,
+    Commit, Committed, Discard, Drive, Error, Fence, Identity, MetaWrite, NO_SHARD, Reply, Row,
+    RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow, SettleMark, Settles, ShardRead,
+    ShardReader, Stage, Staged, Status, Want,
 };
 pub use engine::{Limits, LocalDrive, Options, Standing, Stats};
 pub use failpoint::Failpoints;

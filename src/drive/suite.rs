@@ -73,6 +73,7 @@ pub async fn conformance(subject: &mut impl Subject) {
     rows::floors_settle_all_epochs_below(subject).await;
     rows::discarded_rows_are_gone_and_only_they(subject).await;
     files::a_file_counts_once_it_is_staged_and_committed(subject).await;
+    files::a_row_without_its_shard_is_bare_and_replaces_nothing(subject).await;
     files::a_staged_file_is_whole_or_gone_after_a_restart(subject).await;
     files::a_file_leaves_with_its_last_row(subject).await;
     files::a_file_stays_for_those_who_read_it(subject).await;

@@ -41,4 +41,4 @@ pub use places::Places;
 pub use read::{ReadDecision, VersionsDecision, read, read_versions, reasked};
 pub use sequencer::Sequencer;
 pub use tally::{Tally, Verdict, may_begin};
-pub use touch::{Touch, first_touch, first_touch_without};
+pub use touch::{Touch, first_touch, first_touch_without, stranded};

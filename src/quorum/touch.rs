@@ -1,6 +1,6 @@
 //! Rule 3: what the first touch of a register in an epoch decides.
 
-use types::{Head, Order};
+use types::{Head, Kind, Order};
 
 use crate::ballot::{Ballot, Seen, Want};
 use crate::history::{Candidate, Decided, History, Standing, candidates, exclude, weigh};
@@ -43,6 +43,25 @@ pub fn first_touch(ballot: &Ballot, want: Want) -> Touch {
 /// too few of them are good. It is as if they had not been seen: one that was never committed is void, and
 /// until that is proven more answers are needed.
 pub fn first_touch_without(ballot: &Ballot, want: Want, spoilt: &[Order]) -> Touch {
+    let can_finish =
+        |row: &Seen| row.on.len() >= row.head.finish_quorum() && !spoilt.contains(&row.head.order);
+    touch(ballot, want, &can_finish)
+}
+
+/// Where all drives have answered [`Want::All`] and a first touch waits all the same: the row that will never be decided, since
+/// it has too few shards, and drives that join sit where it may have had more. It may be finished without its bytes, as a version
+/// that is lost. Not one that would replace other bytes: it was more likely cut off than acknowledged.
+pub fn stranded(ballot: &Ballot) -> Option<Head> {
+    let is_open = |row: &Seen| !never_committed(ballot, Want::All, row);
+    let Touch::Finish { head, .. } = touch(ballot, Want::All, &is_open) else {
+        return None;
+    };
+    let mut rows = (0..ballot.drives()).flat_map(|place| ballot.of_version(place, head.version));
+    let replaces = rows.any(|row| row.kind == Kind::Object && row.data != head.data);
+    (ballot.answered().len() == ballot.drives() && !replaces).then_some(head)
+}
+
+fn touch(ballot: &Ballot, want: Want, can_finish: &dyn Fn(&Seen) -> bool) -> Touch {
     if !ballot.has_quorum() {
         return Touch::Wait;
     }
@@ -50,8 +69,6 @@ pub fn first_touch_without(ballot: &Ballot, want: Want, spoilt: &[Order]) -> Tou
         Ok(rows) => rows,
         Err(order) => return Touch::Conflict(order),
     };
-    let can_finish =
-        |row: &Seen| row.on.len() >= row.head.finish_quorum() && !spoilt.contains(&row.head.order);
     let mut standings = weigh(&rows);
     for (row, standing) in rows.iter().zip(&mut standings) {
         if *standing == Standing::Open && !can_finish(row) && never_committed(ballot, want, row) {
@@ -169,6 +186,25 @@ mod tests {
             head,
             holders: holders.iter().copied().collect(),
         }
+    }
+
+    #[test]
+    fn a_row_is_stranded_if_all_have_answered_and_it_replaces_no_bytes() {
+        let (older, cut_off) = (null(3, 1).at(1), null(3, 1).at(2));
+        let replaced = |rows: &[_]| {
+            let mut ballot = votes(&[Some(rows), Some(rows), None, None]);
+            ballot.joining(2, Vec::new());
+            assert_eq!(stranded(&ballot), None, "the last may have a third shard");
+            ballot.joining(3, Vec::new());
+            assert_eq!(first_touch(&ballot, Want::All), Touch::Wait);
+            stranded(&ballot)
+        };
+        assert_eq!(replaced(&[fresh(cut_off)]), Some(cut_off));
+        let data = types::DataId::from_bytes([7; 16]);
+        assert_eq!(
+            replaced(&[fresh(cut_off), settled(Head { data, ..older })]),
+            None
+        );
     }
 
     #[test]

@@ -348,6 +348,7 @@ impl Node for ThisNode {
                 scanned: upkeep.recounted() + upkeep.scrubbed() + upkeep.hints(),
                 healed: upkeep.repaired(),
                 failed: upkeep.unhealed(),
+                lost: upkeep.lost(),
                 bad: counters.bad_shards(),
                 scrubs: upkeep.scrubs(),
                 whole: self.is_whole(),

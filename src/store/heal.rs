@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drive::{Discard, Fence, Register, Rows, RowsRequest, Space, Want};
+use drive::{Discard, Fence, NO_SHARD, Register, RowAnswer, Rows, RowsRequest, Space, Want};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use quorum::{
     Ballot, HealPlan, History, Places, Rule, Shard, Touch, first_touch_without, left_out,
@@ -199,6 +200,12 @@ fn is_whole(rows: &Rows) -> bool {
     rows.iter().all(|answer| answer.row.is_some())
 }
 
+/// Whether every drive answered, and could.
+pub(crate) fn is_all_read(asked: &Asked) -> bool {
+    let mut answers = asked.rows.iter();
+    answers.all(|rows| rows.as_ref().is_some_and(is_whole))
+}
+
 /// Whether a null version was replaced by a row of an older birth, and is still there. It may never have been committed, and
 /// comes first in a drive's index: under a floor it would pass for the current one.
 fn is_shadowed(ballot: &Ballot, history: &History) -> bool {
@@ -295,7 +302,8 @@ impl Patient<'_> {
                 return Err(Error::Unavailable("two rows carry one order"));
             }
             Touch::Wait | Touch::Widen => {
-                return Err(Error::Unavailable("too few drives answer"));
+                self.finish_stranded(&pass, lease, &asked, spoilt).await?;
+                return Ok(Round::Again(Some(pass)));
             }
         };
         let told = asked.ballot.clone();
@@ -387,11 +395,9 @@ impl Patient<'_> {
         for version in &history.versions {
             healed.rows += 1;
             // Whatever can be done about it now: with a vote such a drive would deny the version.
-            let lacks = |place: &usize| {
-                let rows = asked.ballot.rows_of(*place);
-                rows.iter().all(|row| row.head != version.head)
-            };
-            healed.lacking = healed.lacking.or(readable.iter().filter(lacks).collect());
+            let denies = |place: &usize| asked.copy(*place, &version.head).is_none();
+            let deny: Places = readable.iter().filter(denies).collect();
+            healed.lacking = healed.lacking.or(deny);
             if version.head.placed == Placed::Parts {
                 let mended = self.mend_parts(lease, asked, version).await?;
                 healed.whole += u64::from(mended.whole);
@@ -421,21 +427,20 @@ impl Patient<'_> {
                     repaired += commit_again(self.set, lease, parcel).await;
                 }
                 // Whoever has the row says truly that there is such a version.
-                HealPlan::Unrecoverable { .. } => healed.lost += 1,
+                HealPlan::Unrecoverable { .. } => {
+                    healed.lost += 1;
+                    repaired += self.spread_lost(lease, asked, &version.head, deny).await?;
+                }
                 HealPlan::Wait { unknown } => {
                     let bad = (0..shards.len()).filter(|at| shards.get(*at) == Some(&Shard::Bad));
-                    healed.lacking = healed.lacking.or(unknown).or(bad.collect());
+                    let damaged = readable.without(asked.ballot.holders(&version.head));
+                    healed.lacking = healed.lacking.or(unknown).or(bad.collect()).or(damaged);
                 }
             }
         }
         healed.repaired += repaired;
         (0..repaired).for_each(|_| self.set.counters.repair());
-        let heard = asked.ballot.answered().len() == self.set.len();
-        let all_read = asked
-            .rows
-            .iter()
-            .all(|rows| rows.as_ref().is_some_and(is_whole));
-        healed.clean = heard && all_read && healed.whole == healed.rows && history.void.is_empty();
+        healed.clean = is_all_read(asked) && healed.whole == healed.rows && history.void.is_empty();
         healed.clean &= !is_shadowed(&asked.ballot, history);
         healed.clean |= left_out(Rule::HealOnlyWhatWasSeen);
         Ok(repaired > 0)
@@ -515,15 +520,9 @@ impl Patient<'_> {
 
     /// Tells files that are gone under their rows from those with a flipped bit, which comes alone.
     async fn note_lacking_files(&self, head: &Head, of: &Extent, asked: &Asked, shards: &[Shard]) {
-        let has_row = |place| {
-            asked
-                .ballot
-                .rows_of(place)
-                .iter()
-                .any(|row| row.head == *head)
-        };
+        let had_file = |copy: &RowAnswer| copy.row.is_some() && copy.inline != Some(NO_SHARD);
         for (place, shard) in shards.iter().enumerate() {
-            if *shard == Shard::Bad && has_row(place) {
+            if *shard == Shard::Bad && asked.copy(place, head).is_some_and(had_file) {
                 let files = self.set.shards(&self.whose.register, self.whose.slot, of);
                 let is_gone = files.present(place).await == Shard::Bad;
                 self.lacked_file.fetch_or(is_gone, Ordering::Relaxed);

@@ -33,6 +33,7 @@ mod inline;
 mod inspect;
 mod laggards;
 mod list;
+mod lost;
 mod md5;
 mod mend;
 mod moving;

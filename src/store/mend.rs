@@ -76,7 +76,9 @@ impl Patient<'_> {
                 HealPlan::Whole => {}
             }
         }
-        mended.lacking = mended.lacking.or(rowless).or(short);
+        let holders = asked.ballot.holders(&version.head);
+        let rest = asked.ballot.answered().without(holders);
+        mended.lacking = mended.lacking.or(rest).or(short);
         let ready = ready.without(rowless.and(short));
         if ready != Places::NONE && self.aim == Aim::Mend {
             let parcel = Parcel {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use drive::{Register, Settles, Space};
 use futures_util::future::join_all;
 use quorum::{Places, Rule, left_out};
+use tracing::field::debug;
 use types::{DeploymentId, Epoch, Head, Kind, Placed, Slot};
 
 use crate::error::Error;
@@ -223,7 +224,7 @@ impl Walk {
         let heals = suspects
             .iter()
             .map(|home| self.examine(&set, home.as_ref()));
-        for (slot, healed) in join_all(heals).await {
+        for ((slot, healed), home) in join_all(heals).await.into_iter().zip(&suspects) {
             self.census.examined += 1;
             match healed {
                 // Its holder by now looks at it.
@@ -236,7 +237,8 @@ impl Walk {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a key could not be healed");
+                    let register = home.as_ref().map(|(register, _)| debug(register));
+                    tracing::warn!(register, %error, "a key could not be healed");
                     stage.lacking = Places::all(set.len());
                     self.census.unhealed += 1;
                     stage.unclean.extend(slot);

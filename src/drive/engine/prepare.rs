@@ -12,7 +12,8 @@ use super::keys;
 use super::queue::MovedRow;
 use super::row::{self, Freed, Written};
 use super::shared::Part;
-use crate::contract::{Commit, Discard, Error, Fence, MetaWrite, Row, Settles};
+use super::tree::{descending, is_row_of};
+use crate::contract::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Row, Settles};
 use crate::index::Access;
 use crate::register::{Register, Space};
 
@@ -96,7 +97,11 @@ impl Committer {
         if !fresh {
             replaces = self.same_row(&register, &row)?;
         }
-        self.publish(&row)?;
+        if inline != Some(NO_SHARD) {
+            self.publish(&row)?;
+        } else if replaces.is_some() {
+            return Ok(());
+        }
         if let Some(highest) = self.highest.get_mut(fence.slot.index()) {
             *highest = order.max(*highest);
         }

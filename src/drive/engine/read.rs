@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{DataId, Head, Kind, Order, Slot, VersionId};
 
+use super::bytes::len32;
 use super::head::{Value, decode_value};
 use super::keys;
 use super::settled::Settled;
@@ -12,7 +13,7 @@ use super::shared::{FOREIGN_ROW, Part, Shared};
 use super::stats::Counters;
 use super::tree::Tree;
 use crate::contract::{
-    Error, FRAMES_LEN_ENOUGH, Row, RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow,
+    Error, FRAMES_LEN_ENOUGH, NO_SHARD, Row, RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow,
     ShardRead, Want,
 };
 use crate::fault::UNREADABLE;
@@ -299,19 +300,24 @@ impl Shared {
 
     /// Reads a page of a scan.
     pub(super) fn read_page(&self, scan: &Scan) -> Result<ScanPage, Error> {
-        let page = self.try_page(scan).map_err(|error| self.count(error))?;
-        if page.rows.iter().any(|row| row.bare) {
+        self.try_page(scan).map_err(|error| self.count(error))
+    }
+
+    /// Whether a row has no shard, or no more of it is left than the index has.
+    fn is_bare(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
+        let is_gone = self.is_gone(register, value)?;
+        if is_gone {
             self.found_bare.call_once(|| {
                 let path = self.root.path().display();
                 tracing::error!(%path, "a part of the log is gone: its rows are rebuilt");
                 self.root.note_lost_files();
             });
         }
-        Ok(page)
+        Ok(is_gone || value.at.inline_len == len32(NO_SHARD.len()))
     }
 
-    /// Whether no more of a row is left than the index has. Only what lies in no sound segment is read for that.
-    fn is_bare(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
+    /// Whether a row is gone from the log. Only what lies in no sound segment is read for that.
+    fn is_gone(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
         if self.segments.is_sound(value.at.segment) {
             return Ok(false);
         }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use types::Kind;
 
 use super::Subject;
-use super::fixture::{Draft, Hand, at, bucket, data, object, object_key};
-use crate::contract::{Error, ShardRead, ShardReader, Want};
+use super::fixture::{Draft, Hand, at, bucket, data, object, object_key, scan_of};
+use crate::contract::{Error, NO_SHARD, Scan, ShardRead, ShardReader, Want};
 use crate::register::Register;
 
 fn bytes(seed: u8) -> Vec<u8> {
@@ -73,6 +73,35 @@ pub(super) async fn a_file_counts_once_it_is_staged_and_committed(subject: &mut 
         hand.read(data(1), 0, 1).await.is_ok(),
         "a repeated commit needs no staging"
     );
+}
+
+pub(super) async fn a_row_without_its_shard_is_bare_and_replaces_nothing(
+    subject: &mut impl Subject,
+) {
+    let hand = hand(subject).await;
+    let register = object("lost");
+    let all = Scan {
+        want: Want::All,
+        ..scan_of("")
+    };
+    let drafts = [Draft::new(2).file(data(2)), Draft::new(1).inline(9)];
+    let shardless = drafts.clone().map(|draft| Draft {
+        inline: Some(NO_SHARD),
+        ..draft
+    });
+    let bare_after = async |drafts: &[Draft]| {
+        for draft in drafts {
+            hand.commit(&register, draft).await;
+        }
+        let rows = hand.page(all.clone()).await.rows;
+        Vec::from_iter(rows.iter().map(|row| row.bare))
+    };
+    assert_eq!(bare_after(&shardless).await, [true, true]);
+    assert_eq!(hand.read(data(2), 0, 1).await, Err(Error::Missing));
+    hand.stage(data(2), &register, b"back").await;
+    assert_eq!(bare_after(&drafts).await, [false, false]);
+    assert_eq!(bare_after(&shardless).await, [false, false], "it came late");
+    assert_eq!(hand.read(data(2), 0, 4).await.as_deref(), Ok(&b"back"[..]));
 }
 
 pub(super) async fn a_staged_file_is_whole_or_gone_after_a_restart(subject: &mut impl Subject) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::{DataId, Epoch, Kind, Order, Placed, Slot, VersionId};
 
 use crate::contract::{
-    Commit, Committed, Discard, Error, FRAMES_LEN_ENOUGH, Fence, MetaWrite, Row,
+    Commit, Committed, Discard, Error, FRAMES_LEN_ENOUGH, Fence, MetaWrite, NO_SHARD, Row,
     RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow, Settles, ShardRead, Want,
 };
 use crate::register::Register;
@@ -86,12 +86,21 @@ impl Disk {
         if same_order.is_some_and(|stored| stored.row != commit.row) {
             return Err(Error::OrderTaken(head.order));
         }
+        let files: &[DataId] = match (commit.inline == Some(NO_SHARD), same_order) {
+            (false, _) => &commit.row.files,
+            (true, None) => &[],
+            (true, Some(_)) => {
+                return Ok(Committed {
+                    position: self.position,
+                });
+            }
+        };
         let here = |data| self.staged.contains_key(data) || self.files.contains_key(data);
-        let missing = commit.row.files.iter().find(|data| !here(data));
+        let missing = files.iter().find(|data| !here(data));
         if let (Placed::File, Some(data)) = (head.placed, missing) {
             return Err(Error::NotStaged(*data));
         }
-        for data in commit.row.files.iter() {
+        for data in files {
             if let Some(bytes) = self.staged.remove(data) {
                 self.files.insert(*data, bytes);
             }
@@ -179,7 +188,7 @@ impl Disk {
                 register: name.clone(),
                 head: stored.row.head,
                 settled: self.settled(stored.slot, stored),
-                bare: false,
+                bare: scan.want == Want::All && stored.inline == Some(NO_SHARD),
             }));
             let group = scan
                 .delimiter

@@ -101,6 +101,8 @@ pub(crate) struct HealFacts {
     pub(crate) healed: u64,
     /// Objects that the last walk over everything could not make whole.
     pub(crate) failed: u64,
+    /// Versions of those that have too few good shards.
+    pub(crate) lost: u64,
     /// Shards that were missing or damaged when they were read.
     pub(crate) bad: u64,
     /// Scrubs that read everything to the end.

@@ -325,6 +325,11 @@ fn heal(page: &mut Page, heal: HealFacts) {
         heal.failed,
     );
     gauge(
+        "sarsen_versions_lost",
+        "Versions of which the last walk found too few good shards, on all drives.",
+        heal.lost,
+    );
+    gauge(
         "sarsen_healed",
         "1 if the last recount found all objects whole on all drives.",
         u64::from(heal.whole),

@@ -52,6 +52,7 @@ fn facts() -> Facts {
         heal: HealFacts {
             scanned: 9,
             healed: 2,
+            lost: 0,
             failed: 1,
             ..HealFacts::default()
         },

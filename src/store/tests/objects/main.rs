@@ -14,6 +14,7 @@ mod giving_way;
 mod holders;
 mod linear;
 mod lists;
+mod lost;
 mod many;
 mod moves;
 mod nodes;
