@@ -38,14 +38,41 @@ pub(crate) struct Inventory {
     until_ms: u64,
     /// By incarnation: objects, versions, delete markers, bytes.
     buckets: BTreeMap<u64, [u64; 4]>,
+    /// The buckets that could not be counted, and until when their figures hold.
+    #[serde(default)]
+    behind: BTreeMap<u64, u64>,
 }
 
 impl Inventory {
+    /// The next one. One key that cannot be read must not keep the quotas of all buckets from being freed.
+    fn after(&self, counts: Counts, until_ms: u64) -> Self {
+        let mut next = Self {
+            counted_ms: clock_ms(),
+            until_ms,
+            ..Self::default()
+        };
+        for (id, held) in counts {
+            if held.is_none() {
+                next.behind.insert(id, self.until_ms_of(id));
+            }
+            let held = held.or(self.buckets.get(&id).copied());
+            next.buckets.extend(held.map(|held| (id, held)));
+        }
+        next
+    }
+
+    fn until_ms_of(&self, bucket: u64) -> u64 {
+        self.behind.get(&bucket).copied().unwrap_or(self.until_ms)
+    }
+
     /// The bytes of one bucket, and until when what came in is among them.
     pub(crate) fn bytes(&self, bucket: BucketId) -> (u64, Timestamp) {
         let held = self.buckets.get(&bucket.as_u64());
         let bytes = held.map_or(0, |[.., bytes]| *bytes);
-        (bytes, Timestamp::from_millis(self.until_ms))
+        (
+            bytes,
+            Timestamp::from_millis(self.until_ms_of(bucket.as_u64())),
+        )
     }
 
     /// The bytes of all buckets.
@@ -98,44 +125,37 @@ pub(crate) async fn keep(
             continue;
         }
         let (began, until_ms) = (Instant::now(), clock_ms());
-        match count(&ledger, &store, &paces).await {
-            Ok(buckets) => {
-                counted = Some((written, Instant::now()));
-                let news = tell.borrow().buckets != buckets;
-                let inventory = Inventory {
-                    counted_ms: clock_ms(),
-                    until_ms,
-                    buckets,
-                };
-                if let Some(text) = serde_json::to_vec(&inventory).ok().filter(|_| news) {
-                    store.keep(NAME, text).await;
-                }
-                tell.send_replace(inventory);
+        let counts = count(&ledger, &store, &paces).await;
+        if counts.is_empty() || counts.values().any(Option::is_some) {
+            let inventory = tell.borrow().after(counts, until_ms);
+            counted = inventory
+                .behind
+                .is_empty()
+                .then(|| (written, Instant::now()));
+            let news = tell.borrow().buckets != inventory.buckets;
+            if let Some(text) = serde_json::to_vec(&inventory).ok().filter(|_| news) {
+                store.keep(NAME, text).await;
             }
-            Err(error) => tracing::debug!(%error, "buckets are counted later"),
+            tell.send_replace(inventory);
         }
         sleep(began.elapsed().max(REST_MIN)).await;
     }
 }
 
-async fn count(
-    ledger: &Ledger,
-    store: &Store,
-    paces: &Paces,
-) -> Result<BTreeMap<u64, [u64; 4]>, store::Error> {
+/// What each bucket holds; `None` for one that cannot be listed now.
+type Counts = BTreeMap<u64, Option<[u64; 4]>>;
+
+async fn count(ledger: &Ledger, store: &Store, paces: &Paces) -> Counts {
     let state = ledger.view();
-    let mut buckets = BTreeMap::new();
-    for bucket in state.buckets.values() {
-        let Holdings {
-            objects,
-            versions,
-            markers,
-            bytes,
-        } = holdings(store, bucket.id(), paces.now()).await?;
-        let held = [objects, versions, markers, bytes];
-        buckets.insert(bucket.id().as_u64(), held);
+    let mut counts = Counts::new();
+    for (name, bucket) in &state.buckets {
+        let held = holdings(store, bucket.id(), paces.now()).await;
+        let held =
+            held.inspect_err(|error| tracing::debug!(name, %error, "a bucket is counted later"));
+        let held = held.map(|it| [it.objects, it.versions, it.markers, it.bytes]);
+        counts.insert(bucket.id().as_u64(), held.ok());
     }
-    Ok(buckets)
+    counts
 }
 
 /// Hears what was counted from the node that leads, as long as that is another one and a bucket has a quota.
@@ -157,5 +177,25 @@ pub(crate) async fn hear(
             });
         }
         sleep(ASK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_that_cannot_be_counted_keeps_its_figures_and_their_time() {
+        let counts = |one, two| [(1, one), (2, two)].into();
+        let bytes = |inventory: &Inventory, id| {
+            let (bytes, until) = inventory.bytes(BucketId::from_u64(id));
+            (bytes, until.as_millis())
+        };
+        let first = Inventory::default().after(counts(Some([5; 4]), Some([6; 4])), 10);
+        let second = first.after(counts(None, Some([7; 4])), 20);
+        let third = second.after(counts(None, Some([8; 4])), 30);
+        assert_eq!((bytes(&third, 1), bytes(&third, 2)), ((5, 10), (8, 30)));
+        let fourth = third.after(counts(Some([9; 4]), None), 40);
+        assert_eq!((bytes(&fourth, 1), bytes(&fourth, 2)), ((9, 40), (8, 30)));
     }
 }

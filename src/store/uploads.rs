@@ -136,15 +136,18 @@ impl Store {
     /// Gives up all uploads that began before then, in whatever bucket, even one that is gone.
     /// Says how many.
     pub async fn expire_uploads(&self, before: Timestamp, now: Timestamp) -> Result<u64, Error> {
-        let mut ended = 0;
+        let (mut ended, mut failed) = (0, None);
         for set in &self.pools.used(&self.sets) {
             let mut from = Some(0);
             while let Some(bucket) = next_bucket(set, from).await? {
-                ended += self.end_uploads(set, bucket, before, now).await?;
+                match self.end_uploads(set, bucket, before, now).await {
+                    Ok(more) => ended += more,
+                    Err(error) => failed = Some(error),
+                }
                 from = bucket.as_u64().checked_add(1);
             }
         }
-        Ok(ended)
+        failed.map_or(Ok(ended), Err)
     }
 
     /// Gives up all uploads of a bucket that takes no new ones. Says how many.
