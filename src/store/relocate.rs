@@ -220,7 +220,8 @@ impl Store {
         match self.try_leave(crossing).await {
             Ok(leave) => leave,
             Err(error) => {
-                tracing::warn!(%error, "a key is not moved to its new pool yet");
+                let register = crossing.spot().register;
+                tracing::warn!(?register, %error, "a key is not moved to its new pool yet");
                 Leave::Left
             }
         }
@@ -274,10 +275,15 @@ impl Crossing {
     /// vain.
     async fn copy_large(&self) -> Result<Copies, Error> {
         let mut copies = Copies::new();
-        for head in self.old.versions(&self.spot()).await? {
-            if is_large(&head) {
-                copies.insert(head.order, self.copy(&head).await?);
-            }
+        let mut large = self.old.versions(&self.spot()).await?;
+        large.retain(is_large);
+        // An upload may keep its key here for days, and each pass would copy all of it.
+        let upload = newest_upload(&self.old, self.bucket, &self.key, self.location.slot);
+        if large.is_empty() || upload.await?.is_some() {
+            return Ok(copies);
+        }
+        for head in large {
+            copies.insert(head.order, self.copy(&head).await?);
         }
         Ok(copies)
     }

@@ -2,6 +2,7 @@
 //!
 //! A sweep goes by one fence. Under a later one, a mover may have put the same parts there again, for an object.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::{Discard, Fence, Register, RowsRequest, Scan, Want};
@@ -152,6 +153,10 @@ async fn sweep_part(
     let rows = raise_all(set, register, fence).await;
     let has = |rows: &Option<drive::Rows>| rows.as_ref().is_some_and(|rows| !rows.is_empty());
     let whole = rows.iter().all(has);
+    // An object may list ten thousand files, and each of as many discards travels to every drive.
+    let own = rows.iter().flatten().flatten().map(|row| row.head.data);
+    let own: BTreeSet<DataId> = own.collect();
+    let keep: Arc<[DataId]> = own.into_iter().filter(|it| listed.contains(it)).collect();
     let discard = |(drive, rows): (&Arc<dyn drive::Drive>, Option<drive::Rows>)| {
         let named = |rows: drive::Rows| -> Vec<(Order, Order)> {
             let names = rows.iter().map(|row| (row.head.born, row.head.order));
@@ -162,7 +167,7 @@ async fn sweep_part(
                 fence,
                 register: Arc::clone(register),
                 rows,
-                keep: Arc::clone(listed),
+                keep: Arc::clone(&keep),
             };
             (!discard.rows.is_empty()).then(|| drive.discard(discard))
         });
