@@ -65,7 +65,7 @@ impl LocalDrive {
         let mut threads = Vec::new();
         let writable = opened.beginning.is_some();
         if let Some(beginning) = opened.beginning {
-            let place = expected.place;
+            let (place, crashed) = (expected.place, beginning.replayed > 0);
             let committer = Committer::new(Arc::clone(&shared), beginning);
             threads.push(spawn(format!("drive-{place}-commit"), move || {
                 committer.run()
@@ -76,7 +76,7 @@ impl LocalDrive {
             })?);
             let tidying = Arc::clone(&keeper);
             threads.push(spawn(format!("drive-{place}-tidy"), move || {
-                tidier::run(&tidying)
+                tidier::run(&tidying, crashed)
             })?);
         }
         let drive = Self {

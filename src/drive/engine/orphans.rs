@@ -1,56 +1,100 @@
 //! Shard files that no row refers to: what crashes, lost commits and failed removals leave.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use types::{DataId, Placed};
 
 use super::entry::Standing;
 use super::shared::{Part, Shared};
 use crate::contract::Error;
+use crate::files::{Walk, Walked};
 use crate::index::Access;
 use crate::register::Register;
 
 /// A staged file that waited this long for its commit is given up.
-pub(super) const STAGED_MAX: Duration = Duration::from_secs(3600);
-/// A file younger than this is left alone: its commit may be sent again, and then needs no new one.
-pub(super) const YOUNG: Duration = Duration::from_secs(2 * 3600);
-/// The pause after each file looked at, so that a walk goes unnoticed.
+const STAGED_MAX: Duration = Duration::from_secs(3600);
+/// A file younger than this is left alone, unless it is of an earlier life: its commit may be sent again, and then needs no new one.
+const YOUNG: Duration = Duration::from_secs(2 * 3600);
+/// How often all shard files are walked, and how soon after a crash, which forgets those that were to be removed.
+const WALK_EVERY: Duration = Duration::from_secs(24 * 3600);
+const AFTER_CRASH: Duration = Duration::from_secs(30);
+/// The pause after each file looked at, at least, so that a walk goes unnoticed.
 const PAUSE: Duration = Duration::from_millis(2);
 /// How long a batch is waited for. Who gives up meets the file again in the next walk.
 const BATCH_WAIT: Duration = Duration::from_secs(1);
 
-/// Removes published files, at least `age` old, that the row of no register lists; says how many.
-/// Stops early when the drive closes.
-pub(super) fn remove_orphans(shared: &Shared, age: Duration) -> Result<usize, Error> {
-    let mut removed = 0;
-    for walked in shared.shards.walk() {
-        let walked = walked?;
-        // A drive that lost rows must not take its files for orphans.
-        if shared.health.standing() == Standing::Joining {
-            return Ok(removed);
-        }
-        if let Ok(header) = &walked.header
-            && header.age >= age
-            && !shared.held.holds(walked.data)
-            && is_orphan(shared, walked.data, walked.generation, &header.register)?
-            // No commit is under way from here on, whatever the clock makes of the file's age.
-            && let Some(_batch) = shared.batch.try_lock_for(BATCH_WAIT)
-            && is_orphan(shared, walked.data, walked.generation, &header.register)?
-        {
-            tracing::info!(data = %walked.data, generation = walked.generation, "an orphan is removed");
-            shared.shards.remove(walked.data, walked.generation)?;
-            shared
-                .doomed
-                .lock()
-                .remove(&(walked.data, walked.generation));
-            removed += 1;
-        }
-        shared.chores.wait(Some(PAUSE), |chores| chores.stop);
-        if shared.chores.look(|chores| chores.stop) {
-            break;
+/// Walks over all shard files, one at a time: a walk takes hours, and its thread has other work.
+pub(super) struct Orphans<'a> {
+    shared: &'a Shared,
+    opened: Instant,
+    walk: Option<Walk<'a>>,
+    /// When the next file is looked at, or the next walk begins.
+    due: Instant,
+}
+
+impl<'a> Orphans<'a> {
+    pub(super) fn new(shared: &'a Shared, crashed: bool) -> Self {
+        let opened = Instant::now();
+        Self {
+            shared,
+            opened,
+            walk: None,
+            due: opened + if crashed { AFTER_CRASH } else { WALK_EVERY },
         }
     }
-    Ok(removed)
+
+    /// For how long there is nothing to do.
+    pub(super) fn rest(&self) -> Duration {
+        self.due.saturating_duration_since(Instant::now())
+    }
+
+    /// Does what is due. Says whether a walk began.
+    pub(super) fn step(&mut self) -> bool {
+        let began = Instant::now();
+        if began < self.due {
+            return false;
+        }
+        // A drive that lost rows must not take its files for orphans.
+        if self.shared.health.standing() == Standing::Joining {
+            self.due = began + AFTER_CRASH;
+            return false;
+        }
+        let Some(walk) = &mut self.walk else {
+            self.shared.shards.discard_stale(STAGED_MAX);
+            self.walk = Some(self.shared.shards.walk());
+            return true;
+        };
+        let age = YOUNG.min(self.opened.elapsed());
+        match walk
+            .next()
+            .map(|file| remove_if_orphan(self.shared, &file?, age))
+        {
+            Some(Ok(())) => {}
+            Some(Err(error)) => tracing::debug!(%error, "a shard file is not looked at"),
+            None => self.walk = None,
+        }
+        let pause = began.elapsed().max(PAUSE);
+        self.due = Instant::now() + self.walk.as_ref().map_or(WALK_EVERY, |_| pause);
+        false
+    }
+}
+
+/// Removes a published file, at least `age` old, that the row of no register lists.
+fn remove_if_orphan(shared: &Shared, file: &Walked, age: Duration) -> Result<(), Error> {
+    let (data, generation) = (file.data, file.generation);
+    if let Ok(header) = &file.header
+        && header.age >= age
+        && !shared.held.holds(data)
+        && is_orphan(shared, data, generation, &header.register)?
+        // No commit is under way from here on, whatever the clock makes of the file's age.
+        && let Some(_batch) = shared.batch.try_lock_for(BATCH_WAIT)
+        && is_orphan(shared, data, generation, &header.register)?
+    {
+        tracing::debug!(%data, generation, "an orphan is removed");
+        shared.shards.remove(data, generation)?;
+        shared.doomed.lock().remove(&(data, generation));
+    }
+    Ok(())
 }
 
 fn is_orphan(
@@ -141,12 +185,25 @@ mod tests {
             });
         }
         let shared = &drive.shared;
-        assert_eq!(remove_orphans(shared, YOUNG), Ok(0));
+        let left = || Vec::from_iter(ids.iter().map(|data| shared.shards.len(*data, 0).is_ok()));
+        let walk = |mut orphans: Orphans<'_>| {
+            assert!(!orphans.step() && orphans.rest() <= AFTER_CRASH);
+            while orphans.rest() <= AFTER_CRASH {
+                orphans.due = Instant::now();
+                orphans.step();
+            }
+        };
+        let opened = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
+        walk(Orphans {
+            opened,
+            ..Orphans::new(shared, true)
+        });
+        assert_eq!(left(), [true; 3], "they are of this life");
         let batch = shared.batch.lock();
-        assert_eq!(remove_orphans(shared, Duration::ZERO), Ok(0));
+        walk(Orphans::new(shared, true));
+        assert_eq!(left(), [true; 3]);
         drop(batch);
-        assert_eq!(remove_orphans(shared, Duration::ZERO), Ok(1));
-        let left = ids.iter().map(|data| shared.shards.len(*data, 0).is_ok());
-        assert_eq!(left.collect::<Vec<_>>(), [true, true, false]);
+        walk(Orphans::new(shared, true));
+        assert_eq!(left(), [true, true, false]);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use types::{Order, Slot, VersionId};
@@ -14,7 +14,7 @@ use super::entry::{self, Entry, Standing};
 use super::head::{self, Location};
 use super::keeper::Keeper;
 use super::keys;
-use super::orphans::{STAGED_MAX, YOUNG, remove_orphans};
+use super::orphans::Orphans;
 use super::queue::{Answer, Job, MovedRow};
 use super::replay::Reader;
 use super::segment::{FIRST_BATCH, Purpose, SPARES, Segment};
@@ -28,6 +28,8 @@ use crate::register::Register;
 const LIVE_PART: u64 = 2;
 /// Where there is no space for new segments: once one part in this many is dead.
 const SHORT_PART: u64 = 8;
+/// That begins when the disk has room for fewer segments than this, so that writes are not refused first.
+const TIGHT_SEGMENTS: u64 = 4;
 /// Bytes of rows copied to the end of the log in one go.
 const MOVE_BYTES: usize = 1 << 20;
 /// Prepared segments beyond those needed are given back to the disk.
@@ -36,8 +38,6 @@ const SPARES_MAX: usize = SPARES + 1;
 const REVISITS_MAX: usize = 10_000;
 /// How often this thread looks around unasked.
 const TICK: Duration = Duration::from_secs(60);
-/// How often all shard files are walked.
-const WALK_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// How often a segment that is still being read is looked at again.
 const LEAVING: Duration = Duration::from_millis(50);
 
@@ -50,13 +50,12 @@ struct Tidier {
     unmergeable: HashSet<Vec<u64>>,
     /// Segments out of use that somebody still reads.
     leaving: Vec<Arc<Segment>>,
-    /// When orphans were looked for last, or the drive was opened.
-    walked: Option<Instant>,
 }
 
-/// Runs until the drive closes.
-pub(super) fn run(keeper: &Arc<Keeper>) {
+/// Runs until the drive closes. It `crashed` if it was not closed the last time.
+pub(super) fn run(keeper: &Arc<Keeper>, crashed: bool) {
     let shared = &keeper.shared;
+    let mut orphans = Orphans::new(shared, crashed);
     let mut tidier = Tidier::default();
     loop {
         let tick = if tidier.leaving.is_empty() {
@@ -64,7 +63,7 @@ pub(super) fn run(keeper: &Arc<Keeper>) {
         } else {
             LEAVING
         };
-        let tick = Some(tick);
+        let tick = Some(tick.min(orphans.rest()));
         shared.chores.wait(tick, |chores| {
             chores.stop || chores.tidy || !chores.doomed.is_empty()
         });
@@ -85,7 +84,10 @@ pub(super) fn run(keeper: &Arc<Keeper>) {
         if tidy {
             shared.chores.add(|chores| chores.at_work = false);
         }
-        tidier.look_for_orphans(shared);
+        if orphans.step() {
+            // Heal may have written again what was damaged in them.
+            tidier.damaged.clear();
+        }
     }
 }
 
@@ -109,6 +111,11 @@ pub(super) fn remove_doomed(shared: &Shared) {
     }
 }
 
+fn is_tight(shared: &Shared) -> bool {
+    let wanted = TIGHT_SEGMENTS * shared.segments.segment_len();
+    shared.measure().is_ok_and(|space| space.free < wanted)
+}
+
 /// Does at once what the thread would do over time. The thread must have nothing to do.
 #[cfg(test)]
 pub(super) fn tidy_once(keeper: &Keeper) {
@@ -122,21 +129,6 @@ pub(super) fn tidy_once(keeper: &Keeper) {
 }
 
 impl Tidier {
-    /// Removes now and then what was staged and never committed.
-    fn look_for_orphans(&mut self, shared: &Shared) {
-        let walked = *self.walked.get_or_insert_with(Instant::now);
-        if walked.elapsed() < WALK_EVERY {
-            return;
-        }
-        self.walked = Some(Instant::now());
-        // Heal may have written again what was damaged in them.
-        self.damaged.clear();
-        shared.shards.discard_stale(STAGED_MAX);
-        if let Err(error) = remove_orphans(shared, YOUNG) {
-            tracing::warn!(%error, "the walk over shard files was cut short");
-        }
-    }
-
     /// Merges runs as long as there are some worth it.
     fn merge(&mut self, keeper: &Keeper) {
         loop {
@@ -183,17 +175,12 @@ impl Tidier {
                 && segment.id < replayed_from.segment;
             old && !self.damaged.contains(&segment.id)
         });
-        let candidates: Vec<u64> = if shared.is_short() {
-            self.emptiest(shared, &segments).into_iter().collect()
-        } else {
-            let sparse =
-                |found: &&Arc<Segment>| live(found).saturating_mul(LIVE_PART) < used(found);
-            segments
-                .iter()
-                .filter(sparse)
-                .map(|found| found.id)
-                .collect()
-        };
+        let sparse = |found: &&Arc<Segment>| live(found).saturating_mul(LIVE_PART) < used(found);
+        let sparse = segments.iter().filter(sparse).map(|found| found.id);
+        let mut candidates: Vec<u64> = sparse.collect();
+        if shared.is_short() || candidates.is_empty() && is_tight(shared) {
+            candidates = self.emptiest(shared, &segments).into_iter().collect();
+        }
         for id in candidates {
             if shared.chores.look(|chores| chores.stop) {
                 return;
@@ -253,9 +240,10 @@ impl Tidier {
             if let Err(error) = result {
                 keeper.report("recycling a segment", &from_io(&error));
             }
+            let tight = is_tight(shared);
             shared.chores.add(|chores| {
                 chores.segments_changed = true;
-                chores.tidy |= shared.is_short();
+                chores.tidy |= shared.is_short() || tight;
             });
         }
     }

@@ -45,4 +45,5 @@ pub(crate) use root::{Access, Root, Space};
 pub(crate) use scratch::Scratch;
 pub(crate) use shards::{Published, ShardFiles};
 pub(crate) use stages::Stages;
+pub(crate) use walk::{Walk, Walked};
 pub(crate) use workers::Workers;
