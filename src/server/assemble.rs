@@ -41,6 +41,7 @@ use crate::inventory::{self, Inventory};
 use crate::journal::Journal;
 use crate::keyring::{forbid_core_dumps, keep_keys, open_keyring};
 use crate::listen::{BindError, Door, Entrance, bind};
+use crate::machine::memory_max;
 use crate::metrics::Metrics;
 use crate::opening::Opening;
 use crate::operator::Desk;
@@ -291,7 +292,7 @@ fn front(
     let overview: Arc<dyn Deployment> = Arc::new(overview);
     let inventory = node.inventory.clone();
     let quotas = Quotas::new(Box::new(move |bucket| inventory.borrow().bytes(bucket)));
-    let (turns, quotas) = (Turns::new(), Arc::new(quotas));
+    let (turns, quotas) = (Turns::new(memory_max()), Arc::new(quotas));
     let told = Arc::clone(&node.sources.told);
     let node = Arc::clone(node);
     let tuned = Tuned::new(config.clone(), &begun.ledger, move |config| {

@@ -30,6 +30,7 @@ use crate::form::look::{
 use crate::form::needs::Needs;
 use crate::form::pools::kept_pools;
 use crate::form::sets::{keep_numbers, named};
+use crate::machine::{descriptors_max, memory_max};
 use crate::offline::OfflineDrive;
 use crate::seat::{NOBODY, Seat, identity_at};
 
@@ -165,6 +166,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
     if majority(&seats).is_none() {
         refuse_unusable(&mut seats, others)?;
     }
+    let limits = Limits::shared_by(seats.len(), descriptors_max(), memory_max());
     Ok(Looked {
         sets,
         me,
@@ -174,7 +176,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         keys: Some(config.keys.clone()),
         unbegun: BTreeSet::new(),
         seats,
-        limits: Limits::default(),
+        limits,
     })
 }
 

@@ -25,7 +25,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustix::process::{Resource, getrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
@@ -34,6 +33,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::{Address, Limits};
+use crate::machine::descriptors_max;
 use crate::metrics::Metrics;
 use flight::{Flight, respond};
 use hello::Visitor;
@@ -177,7 +177,7 @@ impl<S: Service> Door<S> {
         metrics: Arc<Metrics>,
         limits: &Limits,
     ) -> Self {
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let files = descriptors_max();
         let connections_max = u32::try_from(files / 2).unwrap_or(u32::MAX);
         let connections_max = connections_max.clamp(1, CONNECTIONS_MAX);
         Self {

@@ -3,12 +3,13 @@
 use std::ffi::CStr;
 use std::fs::read_to_string;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
 use admin::{Memory, Vitals};
 use rustix::fs::{major, minor};
+use rustix::process::{Resource, getrlimit};
 use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -38,6 +39,28 @@ pub(crate) fn machine() -> Vitals {
         up_s: u64::try_from(now.uptime).unwrap_or(0),
         ..Vitals::default()
     }
+}
+
+/// How many files and connections this process may have open.
+pub(crate) fn descriptors_max() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// How many bytes of memory this process may have: the machine's, unless a container or a unit has less (cgroups(7)).
+pub(crate) fn memory_max() -> u64 {
+    memory_max_by(|path| read_to_string(path).unwrap_or_default())
+}
+
+fn memory_max_by(told: impl Fn(&str) -> String) -> u64 {
+    let groups = told("/proc/self/cgroup");
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::"));
+    let file = |group: &Path| format!("/sys/fs/cgroup{}/memory.max", group.display());
+    let files = Path::new(own.unwrap_or("/")).ancestors().map(file);
+    let first_version = "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned();
+    let limits = files.chain([first_version]);
+    let limits = limits.filter_map(|file| told(&file).trim().parse().ok());
+    let machine = Some(memory(&told("/proc/meminfo")).total).filter(|total| *total > 0);
+    limits.chain(machine).min().unwrap_or(u64::MAX)
 }
 
 /// The counters of the device on which a directory lies, unless that hangs.
@@ -115,6 +138,19 @@ mod tests {
         );
         let devices = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes\n    lo: 9 9 9 9 9 9 9 9 9 9\n  eth0: 5 1 0 0 0 0 0 0 7 1\n  eth1:1 1 0 0 0 0 0 0 2 1\n";
         assert_eq!(traffic(devices), [6, 9]);
+    }
+
+    #[test]
+    fn the_least_limit_of_all_groups_above_counts() {
+        let told = |path: &str| match path {
+            "/proc/self/cgroup" => "0::/slice/unit\n",
+            "/sys/fs/cgroup/slice/unit/memory.max" => "max\n",
+            "/sys/fs/cgroup/slice/memory.max" => "4096\n",
+            "/proc/meminfo" => "MemTotal: 8 kB\n",
+            _ => "",
+        };
+        assert_eq!(memory_max_by(|path| told(path).to_owned()), 4096);
+        assert_eq!(memory_max_by(|_| String::new()), u64::MAX);
     }
 
     #[test]

@@ -19,20 +19,25 @@ use crate::demand::UnderWay;
 use crate::listen::{Caller, Service};
 use crate::metrics::Metrics;
 
-/// Requests served at once, where nobody says otherwise. Memory is bounded by the store's
-/// buffers; this bounds the rest.
+/// Requests served at once, where nobody says otherwise: one for so many bytes of memory, of which a slow download holds a
+/// quarter, and between these bounds.
+const MEMORY_A_REQUEST: u64 = 8 << 20;
+const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
 
 /// How many requests are served at once, which operators may change.
 pub(crate) struct Turns {
     free: Arc<Semaphore>,
     all: Mutex<usize>,
+    usual: usize,
 }
 
 impl Turns {
-    /// None yet.
-    pub(crate) fn new() -> Self {
+    /// None yet, in a process that may have so many bytes of memory.
+    pub(crate) fn new(memory: u64) -> Self {
+        let usual = usize::try_from(memory / MEMORY_A_REQUEST).unwrap_or(usize::MAX);
         Self {
+            usual: usual.clamp(REQUESTS_MIN, REQUESTS_MAX),
             free: Arc::new(Semaphore::new(0)),
             all: Mutex::new(0),
         }
@@ -40,7 +45,7 @@ impl Turns {
 
     /// From now on there are so many. If these are fewer, the next requests wait until enough others have ended.
     fn set(&self, requests_max: Option<usize>) {
-        let wanted = requests_max.unwrap_or(REQUESTS_MAX);
+        let wanted = requests_max.unwrap_or(self.usual);
         let mut all = self.all.lock();
         self.free.add_permits(wanted.saturating_sub(*all));
         let extra = u32::try_from(all.saturating_sub(wanted)).unwrap_or(u32::MAX);
@@ -150,7 +155,7 @@ mod tests {
 
     #[tokio::test]
     async fn fewer_turns_are_had_once_enough_requests_have_ended() {
-        let turns = Turns::new();
+        let turns = Turns::new(256 << 20);
         turns.set(Some(3));
         let free = Arc::clone(&turns.free);
         let begin = || Arc::clone(&free).try_acquire_owned().ok();
@@ -167,6 +172,6 @@ mod tests {
         let last = begin();
         assert!(last.is_some() && begin().is_none());
         turns.set(None);
-        assert_eq!(free.available_permits(), REQUESTS_MAX - 1);
+        assert_eq!(free.available_permits(), 32 - 1);
     }
 }

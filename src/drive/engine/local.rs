@@ -81,7 +81,11 @@ impl LocalDrive {
         }
         let drive = Self {
             identity: expected.clone(),
-            stages: Stages::new(Arc::clone(&shared.shards), limits.write),
+            stages: Stages::new(
+                Arc::clone(&shared.shards),
+                limits.write,
+                limits.gather_buffers,
+            ),
             shared,
             keeper,
             lane: Lane::new(&limits),

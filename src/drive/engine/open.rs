@@ -75,7 +75,8 @@ pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Resul
     let keys = keys.ok_or_else(|| Error::Offline("it is sealed with another secret".into()))?;
     let writable = root.access() == Access::Writable;
     let failpoints = options.failpoints.of(expected.place);
-    let shards = Arc::new(ShardFiles::open(&root, &keys)?.with_failpoints(failpoints.clone()));
+    let shards = ShardFiles::open(&root, &keys)?.keeping_open(options.limits.open_files);
+    let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     let index = path.join("index");
     let (log, runs) = (index.join("log"), runs_directory(&index));
     // What a disk cannot read at a start is not given up as damage: a drive that is offline can be tried

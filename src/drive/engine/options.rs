@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::entry::Standing;
 use super::segment::SEGMENT_LEN;
 use crate::failpoint::Failpoints;
+use crate::files::OPEN_FILES_MAX;
 use crate::sealing::Secret;
 
 /// The bounds within which a drive answers or counts as failing.
@@ -24,9 +25,27 @@ pub struct Limits {
     pub timeouts: u32,
     /// Bytes of index blocks kept in memory.
     pub cache_bytes: usize,
+    /// Shard files kept open for reading.
+    pub open_files: usize,
+    /// Buffers of 2 MiB in which short frames are gathered for long writes.
+    pub gather_buffers: usize,
     /// No new segment of the log is longer, whatever room the disk has. An entry that fits into
     /// none is refused as by a full disk: less than 16 MiB is for tests.
     pub segment_len_max: u64,
+}
+
+impl Limits {
+    /// For one of so many drives of a process that may have so many descriptors and bytes of memory. All together keep a quarter
+    /// of the first open at most, and gather in an eighth of the second.
+    pub fn shared_by(drives: usize, descriptors: u64, memory: u64) -> Self {
+        let each = |all: u64| usize::try_from(all).unwrap_or(usize::MAX) / drives.max(1);
+        let usual = Self::default();
+        Self {
+            open_files: each(descriptors / 4).clamp(1, usual.open_files),
+            gather_buffers: each(memory / 8 / (2 << 20)).min(usual.gather_buffers),
+            ..usual
+        }
+    }
 }
 
 impl Default for Limits {
@@ -40,6 +59,8 @@ impl Default for Limits {
             reads_waiting: 4096,
             timeouts: 8,
             cache_bytes: 2 << 20,
+            open_files: OPEN_FILES_MAX,
+            gather_buffers: 6,
             segment_len_max: SEGMENT_LEN,
         }
     }
@@ -72,5 +93,21 @@ impl Options {
             position: 0,
             failpoints: Failpoints::default(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drives_share_what_their_process_has() {
+        let of = |drives, descriptors, memory| {
+            let limits = Limits::shared_by(drives, descriptors, memory);
+            (limits.open_files, limits.gather_buffers)
+        };
+        assert_eq!(of(16, 4096, 512 << 20), (64, 2));
+        assert_eq!(of(60, 64, 256 << 20), (1, 0));
+        assert_eq!(of(4, u64::MAX, u64::MAX), (256, 6));
     }
 }

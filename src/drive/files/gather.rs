@@ -12,21 +12,29 @@ use super::aligned::{ALIGNMENT, AlignedBuffer, HUGE_PAGE_LEN};
 
 /// Longer frames are worth a write of their own.
 const SHORT_MAX: usize = 384 << 10;
-/// Buffers of one drive. Who finds none writes frame by frame: nobody waits for a slow client.
-const BUFFERS_MAX: usize = 6;
 
 /// The buffers that are not in use, the last used one last; `None` for those that were never needed.
 pub(super) type Free = Mutex<Vec<Option<AlignedBuffer>>>;
 
-/// The buffers of one drive, which go with the last of its stages and writer threads.
-#[derive(Debug, Default)]
-pub(super) struct Buffers(Mutex<Weak<Free>>);
+/// The buffers of one drive, which go with the last of its stages and writer threads. Who finds none writes frame by frame: nobody
+/// waits for a slow client.
+#[derive(Debug)]
+pub(super) struct Buffers {
+    count: usize,
+    free: Mutex<Weak<Free>>,
+}
 
 impl Buffers {
+    /// So many at most.
+    pub(super) fn new(count: usize) -> Self {
+        let free = Mutex::default();
+        Self { count, free }
+    }
+
     /// For a file that begins.
     pub(super) fn gatherer(&self) -> Gatherer {
-        let mut known = self.0.lock();
-        let fresh = || Arc::new(Mutex::new((0..BUFFERS_MAX).map(|_| None).collect()));
+        let mut known = self.free.lock();
+        let fresh = || Arc::new(Mutex::new((0..self.count).map(|_| None).collect()));
         let free = known.upgrade().unwrap_or_else(fresh);
         *known = Arc::downgrade(&free);
         Gatherer {
@@ -131,7 +139,7 @@ mod tests {
 
     #[test]
     fn short_frames_make_few_writes_that_lie_in_memory_as_in_the_file() {
-        let writes = writes(&Buffers::default(), 64);
+        let writes = writes(&Buffers::new(6), 64);
         assert_eq!(writes.len(), 4);
         let mut offset = writes[0].len();
         for write in &writes[1..] {
@@ -142,12 +150,12 @@ mod tests {
 
     #[test]
     fn without_a_buffer_frames_pass_and_without_a_stage_no_buffer_stays() {
-        let buffers = Buffers::default();
+        let buffers = Buffers::new(6);
         let mut unwritten = writes(&buffers, 200);
         assert_eq!(writes(&buffers, 5).len(), 5);
         unwritten.remove(1);
         assert_eq!(writes(&buffers, 5).len(), 2);
         drop(unwritten);
-        assert!(buffers.0.lock().upgrade().is_none());
+        assert!(buffers.free.lock().upgrade().is_none());
     }
 }

@@ -43,7 +43,7 @@ pub(crate) use mounted::Mounted;
 pub(crate) use root::{Access, Root, Space};
 #[cfg(test)]
 pub(crate) use scratch::Scratch;
-pub(crate) use shards::{Published, ShardFiles};
+pub(crate) use shards::{OPEN_FILES_MAX, Published, ShardFiles};
 pub(crate) use stages::Stages;
 pub(crate) use walk::{Walk, Walked};
 pub(crate) use workers::Workers;

@@ -27,8 +27,8 @@ use crate::now::read_now;
 use crate::register::Register;
 use crate::sealing::{Key, Keys};
 
-/// Descriptors kept open for reading, per drive.
-const OPEN_FILES_MAX: usize = 256;
+/// Descriptors kept open for reading, per drive, where there are enough.
+pub(crate) const OPEN_FILES_MAX: usize = 256;
 /// How long one is kept open at most, so that its header is read again now and then.
 const OPEN_AGE_MAX: Duration = Duration::from_secs(3600);
 const BEYOND: Error = Error::Corrupt("shard file ends before the bytes asked for");
@@ -76,6 +76,12 @@ impl ShardFiles {
             failpoints: Failpoints::default(),
             waiting: Mutex::default(),
         })
+    }
+
+    /// The same, of which so many are kept open.
+    pub(crate) fn keeping_open(self, files: usize) -> Self {
+        let open_files = OpenFiles::new(files, OPEN_AGE_MAX);
+        Self { open_files, ..self }
     }
 
     /// The same, with places at which a test may kill the process.

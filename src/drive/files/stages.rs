@@ -36,13 +36,13 @@ pub(crate) struct Stages {
 
 impl Stages {
     /// For the drive of `files`. Whatever takes longer than `deadline` is [`Error::Timeout`] for
-    /// its caller, while the thread that hangs keeps the bytes it writes.
-    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration) -> Self {
+    /// its caller, while the thread that hangs keeps the bytes it writes. Frames are gathered in so many `buffers`.
+    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, buffers: usize) -> Self {
         let room = Arc::new(Semaphore::new(QUEUED_KIB_MAX as usize));
         Self {
             files,
             workers: Workers::new("drive-stage", THREADS_MAX),
-            buffers: Buffers::default(),
+            buffers: Buffers::new(buffers),
             room,
             deadline,
         }

@@ -39,7 +39,7 @@ impl Fixture {
         format_at(scratch.path()).unwrap();
         let root = Root::open(scratch.path(), &sample().identity).unwrap();
         let files = Arc::new(ShardFiles::open(&root, &keys(1, 2)).unwrap());
-        let stages = Stages::new(Arc::clone(&files), deadline);
+        let stages = Stages::new(Arc::clone(&files), deadline, 6);
         Self {
             scratch,
             files,
