@@ -23,6 +23,9 @@ COPY docker/docker-entrypoint.sh docker/sarsen-health /usr/bin/
 # Any user may run it: volumes at /data and /state take files from everybody, and certificates may lie in root's home.
 RUN ln -s sarsen /usr/bin/minio && ln -s sarsen /usr/bin/mc && minio --version && mc --version \
     && mkdir -m 1777 /data /state && chmod 711 /root
+# As in MinIO's image, secrets of these names count if they are in /run/secrets, and `mc` has a home whoever runs it.
+ENV MINIO_ROOT_USER_FILE=access_key MINIO_ROOT_PASSWORD_FILE=secret_key MINIO_KMS_SECRET_KEY_FILE=kms_master_key \
+    MINIO_CONFIG_ENV_FILE=config.env MC_CONFIG_DIR=/tmp/.mc
 VOLUME /data
 EXPOSE 9000 9001
 HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["sarsen-health"]

@@ -546,7 +546,10 @@ fn announce(
         pools: sets.last().map_or(0, |set| usize::from(set.at.0) + 1),
         parity: parity.min().unwrap_or(0),
     };
-    io::stdout().write_all(render(config.output.banner, &start).as_bytes())
+    io::stdout().write_all(render(config.output.banner, &start).as_bytes())?;
+    // Fixtures of MinIO's container wait for these very letters in its log.
+    tracing::info!("S3 API: ready");
+    Ok(())
 }
 
 /// Below so many open files the log says so: clients may have to wait for a connection.

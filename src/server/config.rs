@@ -32,6 +32,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::terrain::Lenience;
 pub use acme::Acme;
 pub use certificates::{CertificateFiles, Tls};
 pub use certs::Certs;
@@ -72,8 +73,8 @@ pub struct Config {
     pub nodes: BTreeMap<NodeId, NodeAddress>,
     /// The root credential, if the environment gives one; else the one that is kept, or a new one.
     pub root: Option<Credential>,
-    /// Whether what is fit for tests only is taken too.
-    pub dev: bool,
+    /// Which drives are taken that are fit for tests only.
+    pub lenience: Lenience,
     /// The region of requests; none accepts any.
     pub region: Option<String>,
     /// Names under which buckets are sub-domains, in lower case.
@@ -175,11 +176,18 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
             "--{flag} is ignored: there is nothing that it could change"
         ));
     }
-    let dev = match settings.value("DEV") {
-        Some(setting) => setting.read(switch, "on or off")?,
-        None => false,
+    let is_on = |name| match settings.value(name) {
+        Some(setting) => setting.read(switch, "on or off"),
+        None => Ok(false),
     };
-    let certs_dir = flags.common.certs_dir.as_deref();
+    let dev = is_on("DEV")?;
+    let lenience = match (dev, is_on("CI_CD")?) {
+        (true, _) => Lenience::All,
+        (false, true) => Lenience::Memory,
+        (false, false) => Lenience::Strict,
+    };
+    let certs_dir = certs_dir(flags, settings);
+    let certs_dir = certs_dir.as_deref();
     let tls = certificates::read(settings, certs_dir, flags.server.tls.as_deref())?;
     let named = settings.value("CERTS_DIR").map(|setting| setting.value);
     if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(named.as_deref())) {
@@ -194,7 +202,7 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
         pools: drives.pools,
         nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
         root: credential::root(settings, dev, &mut warnings)?,
-        dev,
+        lenience,
         region: region(settings)?,
         domains: domains(settings)?,
         origins: Origins::read(settings, &mut warnings),
@@ -218,13 +226,20 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
     })
 }
 
+/// Where flags say that certificates are. They are all that is left in MinIO's directory of configuration.
+fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
+    let config_dir = flags.server.config_dir.as_ref();
+    let config_dir = config_dir.filter(|_| settings.value("CERTS_DIR").is_none());
+    let named = flags.common.certs_dir.clone();
+    named.or(config_dir.map(|directory| format!("{directory}/certs")))
+}
+
 /// Flags that MinIO has and whose features are not there yet.
 fn refuse_absent(flags: &Flags) -> Result<(), Error> {
     let absent = [
         ("--ftp", !flags.server.ftp.is_empty()),
         ("--sftp", !flags.server.sftp.is_empty()),
         ("--config", flags.server.config.is_some()),
-        ("--config-dir", flags.server.config_dir.is_some()),
         ("--interface", flags.server.interface.is_some()),
     ];
     match absent.into_iter().find(|(_, given)| *given) {
@@ -253,7 +268,11 @@ fn domains(settings: &Settings<'_>) -> Result<Vec<String>, Error> {
     let Some(setting) = settings.value("DOMAIN") else {
         return Ok(Vec::new());
     };
-    let domain = |text: &str| is_host(text.trim()).then(|| text.trim().to_ascii_lowercase());
+    let domain = |text: &str| {
+        let text = text.trim().to_ascii_lowercase();
+        let host = Address::parse(&text).map_or(text, |address| address.host);
+        is_host(&host).then_some(host)
+    };
     setting.read(
         |text| text.split(',').map(domain).collect(),
         "a list of domain names",
@@ -318,7 +337,7 @@ fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
 }
 
 fn metrics_access(settings: &Settings<'_>) -> Result<MetricsAccess, Error> {
-    let grammar = |text: &str| match text {
+    let grammar = |text: &str| match text.to_ascii_lowercase().as_str() {
         "jwt" => Some(MetricsAccess::Token),
         "public" => Some(MetricsAccess::Public),
         _ => None,

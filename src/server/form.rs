@@ -33,6 +33,7 @@ use crate::form::sets::{keep_numbers, named};
 use crate::machine::{descriptors_max, memory_max};
 use crate::offline::OfflineDrive;
 use crate::seat::{NOBODY, Seat, identity_at};
+use crate::terrain::Lenience;
 
 pub use error::FormError;
 pub(crate) use look::{EMPTY, MOUNT_MISSING};
@@ -77,8 +78,8 @@ pub(crate) struct Formed {
 pub(crate) struct Terms {
     /// Whether drives are mounts: then an empty directory that is none lacks its mount.
     pub(crate) mounts: bool,
-    /// Whether any file system will do.
-    pub(crate) dev: bool,
+    /// Which file systems will do.
+    pub(crate) lenience: Lenience,
 }
 
 impl Formed {
@@ -142,7 +143,7 @@ pub(crate) struct Looked {
     me: NodeId,
     /// Whether other nodes have drives, too.
     others: bool,
-    dev: bool,
+    lenience: Lenience,
     /// Where this node keeps the cluster secret.
     pub(crate) keeping: Keeping,
     /// The master keys that it was given, unless it is not to serve.
@@ -162,7 +163,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         forget_half_made(&mut seats);
         keep_numbers(&mut sets, &mut seats);
     }
-    check_file_systems(&seats, config.dev)?;
+    check_file_systems(&seats, config.lenience)?;
     if majority(&seats).is_none() {
         refuse_unusable(&mut seats, others)?;
     }
@@ -171,7 +172,7 @@ pub(crate) fn look(config: &Config, me: NodeId) -> Result<Looked, FormError> {
         sets,
         me,
         others,
-        dev: config.dev,
+        lenience: config.lenience,
         keeping: Keeping::of(config),
         keys: Some(config.keys.clone()),
         unbegun: BTreeSet::new(),
@@ -299,7 +300,7 @@ impl Looked {
             added: BTreeSet::new(),
             terms: Terms {
                 mounts: false,
-                dev: self.dev,
+                lenience: self.lenience,
             },
             options,
         }

@@ -293,7 +293,7 @@ impl Usher {
         let seen = aside(move || (inspect(&path), unfit(&path))).await;
         let (found, unfit) = seen.ok_or("it cannot be looked at")?;
         let terms = self.formed.terms;
-        if let Some(why) = unfit.filter(|_| !terms.dev) {
+        if let Some(why) = unfit.filter(|why| !terms.lenience.excuses(why)) {
             return Err(why.to_owned());
         }
         let expected = self.expected(set, place, vigil);

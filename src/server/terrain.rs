@@ -8,6 +8,24 @@ const NETWORK: &str = "a network file system, which cannot carry a drive";
 const MEMORY: &str = "a file system in memory keeps nothing when the machine stops; \
                       SARSEN_DEV=on takes it for tests";
 
+/// Which of those file systems are taken all the same, for tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lenience {
+    /// None.
+    Strict,
+    /// Those in memory. MinIO's switch for them is also set where data matters.
+    Memory,
+    /// All.
+    All,
+}
+
+impl Lenience {
+    /// Whether it takes a file system of which [`unfit`] says this.
+    pub(crate) fn excuses(self, why: &str) -> bool {
+        self == Self::All || self == Self::Memory && why == MEMORY
+    }
+}
+
 /// What is wrong with the file system below a path, or below the nearest directory above it that
 /// is there; `None` if nothing is known to be. Numbers are those of statfs(2).
 pub(crate) fn unfit(path: &Path) -> Option<&'static str> {
@@ -29,5 +47,6 @@ mod tests {
     fn what_is_known_to_forget_is_named() {
         assert_eq!(unfit(Path::new("/dev/shm/not/there/yet")), Some(MEMORY));
         assert_eq!(unfit(Path::new("/proc")), None);
+        assert!(Lenience::Memory.excuses(MEMORY) && !Lenience::Memory.excuses(NETWORK));
     }
 }

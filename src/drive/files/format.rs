@@ -303,8 +303,9 @@ mod tests {
 
     #[test]
     fn an_interrupted_formatting_is_done_again() {
-        let steps: [Change; 5] = [
+        let steps: [Change; 6] = [
             |path| fs::create_dir(path.join("lost+found")).unwrap(),
+            |path| fs::write(path.join(".gitkeep"), b"").unwrap(),
             |path| fs::create_dir_all(path.join(TMP)).unwrap(),
             |path| fs::write(path.join(TMP).join("probe-1"), b"x").unwrap(),
             |path| fs::create_dir_all(path.join("shards/a7")).unwrap(),

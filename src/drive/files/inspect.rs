@@ -200,6 +200,8 @@ fn examine_unnamed(root: &OwnedFd, mut names: Vec<String>, mounted: bool) -> Res
     for entry in names {
         let bare = match entry.as_str() {
             "lost+found" | AUDIT_QUEUES | IDENTITY_NEW => true,
+            // They keep a directory in a repository, or come of looking at it.
+            ".gitkeep" | ".keep" | ".gitignore" | ".DS_Store" => true,
             note if is_note(note) => true,
             INDEX => holds_only(root, INDEX, |_, _| false)?,
             SHARDS => holds_only(root, SHARDS, |shards, name| is_bare(shards, name, 2))?,

@@ -304,7 +304,7 @@ mod tests {
             added: BTreeSet::new(),
             terms: Terms {
                 mounts: false,
-                dev: true,
+                lenience: crate::terrain::Lenience::All,
             },
             options: drive::Options::new(secret.of_drives()),
             secret,

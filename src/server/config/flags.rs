@@ -12,7 +12,8 @@ use crate::config::error::Error;
 
 /// An erasure-coded object store with the API of S3.
 #[derive(Debug, Parser)]
-#[command(name = "sarsen", version)]
+// Of a flag that is repeated the last counts: unit files add theirs to those of a variable.
+#[command(name = "sarsen", version, args_override_self = true)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,

@@ -41,7 +41,7 @@ const NAMES: &[(&str, Standing)] = &[
     ("CERTS_DIR", Read),
     ("CERT_PASSWD", Read),
     ("CERT_PASSWD_FILE", Read),
-    ("CI_CD", Moot),
+    ("CI_CD", Read),
     ("CLUSTER_SECRET", Read),
     ("CLUSTER_SECRET_FILE", Read),
     ("CONFIG", Needed),

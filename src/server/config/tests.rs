@@ -20,7 +20,6 @@ fn wrong_flags_stop_the_start_in_one_line() {
         ("server --ftp address=:8021 /d", "--ftp: not implemented"),
         ("server --sftp address=:8022 /d", "--sftp: not implemented"),
         ("server --config c.yaml", "--config: not implemented"),
-        ("server -C /etc/minio /d", "--config-dir: not implemented"),
         ("server --interface eth0 /d", "--interface: not implemented"),
         (
             "server --address 9000 /d",
@@ -36,6 +35,23 @@ fn wrong_flags_stop_the_start_in_one_line() {
     for (line, message) in flags {
         assert_eq!(read(line, &[]).unwrap_err(), message, "{line}");
     }
+}
+
+#[test]
+fn what_minio_takes_starts() {
+    let variables = [
+        ("MINIO_DOMAIN", "S3.example.org:9000"),
+        ("MINIO_PROMETHEUS_AUTH_TYPE", "PUBLIC"),
+    ];
+    let line = "server --address :1 --quiet -C /none --tls auto --address :2 --quiet /d";
+    let config = read(line, &variables).unwrap();
+    assert_eq!(config.domains, ["s3.example.org"]);
+    assert_eq!(config.metrics, MetricsAccess::Public);
+    assert_eq!(config.address.port, 2);
+    let is_in = |tls: &Tls, path: &str| matches!(tls, Tls::Auto(at) if at.as_os_str() == path);
+    assert!(is_in(&config.tls, "/none/certs"));
+    let config = read(line, &[("SARSEN_CERTS_DIR", "/other")]).unwrap();
+    assert!(is_in(&config.tls, "/other"));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use types::{DeploymentId, NodeId};
 use crate::config::Endpoint;
 use crate::form::FormError;
 use crate::form::sets::{Set, seat_among};
-use crate::terrain::unfit;
+use crate::terrain::{Lenience, unfit};
 
 /// How long a drive may take to show what it holds: the start does not wait for one that hangs.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
@@ -129,10 +129,10 @@ pub(super) fn forget_half_made(seats: &mut [NamedSeat]) {
 }
 
 /// A drive must keep what it was told to sync; tests may do without.
-pub(super) fn check_file_systems(seats: &[NamedSeat], dev: bool) -> Result<(), FormError> {
+pub(super) fn check_file_systems(seats: &[NamedSeat], lenience: Lenience) -> Result<(), FormError> {
     for seat in seats {
         match seat.unfit {
-            Some(why) if dev => {
+            Some(why) if lenience.excuses(why) => {
                 tracing::warn!(path = %seat.path.display(), why, "fit for tests only")
             }
             Some(why) => {

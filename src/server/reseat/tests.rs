@@ -12,6 +12,7 @@ use super::*;
 use crate::config::Endpoint;
 use crate::rebuild::{admit, store_seat};
 use crate::rig::{DRIVES, Node, content, key};
+use crate::terrain::Lenience;
 
 /// A server whose drives go and come.
 struct Scene {
@@ -422,7 +423,10 @@ fn what_may_sit_on_a_seat() {
         mounted: true,
         check: None,
     };
-    let terms = |mounts| Terms { mounts, dev: true };
+    let terms = |mounts| Terms {
+        mounts,
+        lenience: Lenience::All,
+    };
     let weighed = |found: Found, mounts, vote| weigh(&found, &[identity(1)], terms(mounts), vote);
     let own = Finding::Drive(identity(1));
     assert_eq!(weighed(Found::Formatted(formatted(1)), true, false), own);
