@@ -267,8 +267,8 @@ impl Patient<'_> {
         }
         let mut healed = Healed::unknown(self.set.len());
         match sweep_stray(self.set, register, *slot).await {
-            Ok(true) => (healed.lacking, healed.clean) = (Places::NONE, true),
-            Ok(false) => {}
+            Ok(swept) if swept.done => (healed.lacking, healed.clean) = (Places::NONE, !swept.kept),
+            Ok(_) => {}
             // It stays while a row of its object is damaged, and a void one stays until all drives vote. No drive
             // needs a leftover to vote.
             Err(Error::Damaged) => healed.lacking = Places::NONE,

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use drive::{Discard, Fence, Register, RowsRequest, Scan, Want};
+use drive::{Discard, Fence, Register, RowAnswer, Rows, RowsRequest, Scan, Want};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
-use types::{DataId, Order, Slot};
+use tokio::time::sleep;
+use types::{DataId, Order, Placed, Slot};
 
 use crate::error::Error;
 use crate::gates::Pass;
@@ -23,20 +25,46 @@ const SCAN_ROWS: usize = 1_000;
 /// Parts that are swept side by side: their discards share the drives' batches.
 const SWEPT_AT_ONCE: usize = 16;
 
+/// So often, and after such pauses, drives are asked again that have not got the object yet.
+const LOOKS_MAX: usize = 20;
+const LOOK_AFTER: Duration = Duration::from_millis(100);
+
 /// The files of parts that the object lists, which must stay.
 #[derive(Debug, Clone)]
 pub(crate) enum Listed {
-    /// These.
-    These(Arc<[DataId]>),
+    /// None: no object was made.
+    Nothing,
+    /// These, by the version that was born then.
+    These(Order, BTreeSet<DataId>),
     /// Only the object's rows tell. A row that never counted may still be on its way from an
     /// older holder to some drive, and be finished: so all drives must tell, under the fence.
     Ask,
 }
 
+/// The files that must stay, and which of them each drive lists by a row of the object.
+#[derive(Default)]
+struct Listing {
+    files: BTreeSet<DataId>,
+    by_place: Vec<BTreeSet<DataId>>,
+}
+
+impl Listing {
+    /// Whether a drive may do without the row of a part. A file that no row of its own drive lists is an orphan there, and the
+    /// object is acknowledged by fewer drives than it takes to read it: those that are full take no object, but any discard.
+    fn spares(&self, place: usize, part: &RowAnswer) -> bool {
+        let data = &part.head.data;
+        let own = self.by_place.get(place);
+        let is_needed = part.head.placed == Placed::File && self.files.contains(data);
+        !is_needed || own.is_some_and(|own| own.contains(data))
+    }
+}
+
 /// What is known of a part's register after its rows were discarded.
-struct Swept {
-    /// Whether all drives discarded what they had.
-    gone: bool,
+pub(crate) struct Swept {
+    /// Whether all drives answered, and discarded what they were told to.
+    pub(crate) done: bool,
+    /// Whether some drive keeps its row until it has the object's.
+    pub(crate) kept: bool,
     /// Whether all drives had the part.
     whole: bool,
 }
@@ -53,8 +81,12 @@ pub(crate) async fn sweep(set: Arc<ErasureSet>, at: UploadSpot, _pass: Pass, lis
 async fn try_sweep(set: &Arc<ErasureSet>, at: &UploadSpot, listed: Listed) -> Result<(), Error> {
     let slot = at.upload.slot;
     let fence = set.holder.lease(slot)?.fence;
-    let listed = match listed {
-        Listed::These(files) => files,
+    let listing = match listed {
+        Listed::Nothing => Listing::default(),
+        Listed::These(born, files) => {
+            let by_place = listed_soon(set, &at.object.register, fence, born).await;
+            Listing { files, by_place }
+        }
         Listed::Ask => listed_by(set, &at.object.register, fence).await?,
     };
     let scan = Scan {
@@ -70,37 +102,37 @@ async fn try_sweep(set: &Arc<ErasureSet>, at: &UploadSpot, listed: Listed) -> Re
         let register = Register::from_bytes(&entry.register).ok_or(Error::Damaged)?;
         registers.push(Arc::new(register));
     }
-    let swept = stream::iter(registers).map(|register| {
-        let listed = Arc::clone(&listed);
-        async move { sweep_part(set, &register, fence, &listed).await }
+    let listing = &listing;
+    let swept = stream::iter(registers).map(|register| async move {
+        let swept = sweep_part(set, &register, fence, listing).await;
+        (register, swept)
     });
-    let mut swept = swept.buffer_unordered(SWEPT_AT_ONCE);
-    let mut whole = true;
-    while let Some(one) = swept.next().await {
-        whole &= one.whole;
-    }
-    if !whole {
-        // The object has gaps where its parts had.
+    let swept: Vec<_> = swept.buffer_unordered(SWEPT_AT_ONCE).collect().await;
+    if swept.iter().any(|(_, swept)| !swept.whole || swept.kept) {
+        // The object has gaps where its parts had, or lacks its row.
         set.hints.note(&at.object.register, slot, Depth::Rows);
+    }
+    for (register, _) in swept.iter().filter(|(_, swept)| swept.kept) {
+        set.hints.note(register, slot, Depth::Rows);
     }
     Ok(())
 }
 
-/// Sweeps one part of an upload that is over. Says whether nothing is left of it on any drive.
+/// Sweeps one part of an upload that is over.
 pub(crate) async fn sweep_stray(
     set: &Arc<ErasureSet>,
     register: &Arc<Register>,
     slot: Slot,
-) -> Result<bool, Error> {
+) -> Result<Swept, Error> {
     let object = register.object_of_upload().ok_or(Error::Damaged)?;
     let object = Arc::new(object);
     let fence = set.holder.lease(slot)?.fence;
-    let listed = listed_by(set, &object, fence).await?;
-    let swept = sweep_part(set, register, fence, &listed).await;
-    if !swept.whole && !listed.is_empty() {
+    let listing = listed_by(set, &object, fence).await?;
+    let swept = sweep_part(set, register, fence, &listing).await;
+    if (!swept.whole || swept.kept) && !listing.files.is_empty() {
         set.hints.note(&object, slot, Depth::Rows);
     }
-    Ok(swept.gone)
+    Ok(swept)
 }
 
 /// Every file that some row of the object lists on some drive. All drives must tell: one that
@@ -109,21 +141,44 @@ async fn listed_by(
     set: &Arc<ErasureSet>,
     object: &Arc<Register>,
     fence: Fence,
-) -> Result<Arc<[DataId]>, Error> {
-    let mut files = Vec::new();
-    for rows in raise_all(set, object, fence).await {
+) -> Result<Listing, Error> {
+    let mut listing = Listing::default();
+    for rows in raise_all(set, object, fence, Want::All).await {
         let rows = rows.ok_or(Error::Unavailable("not all drives answer"))?;
         // A damaged row could list any of them. A recount looks at heads alone, and would not see it.
         if rows.iter().any(|answer| answer.row.is_none()) {
             set.hints.note(object, fence.slot, Depth::Rows);
             return Err(Error::Damaged);
         }
-        let listed = rows.iter().filter_map(|answer| answer.row.as_ref());
-        files.extend(listed.flat_map(|row| row.files.iter().copied()));
+        let own = files_of(&rows);
+        listing.files.extend(&own);
+        listing.by_place.push(own);
     }
-    files.sort_unstable();
-    files.dedup();
-    Ok(files.into())
+    Ok(listing)
+}
+
+/// What each drive lists of a version that was just committed. The last ones may be a moment behind.
+async fn listed_soon(
+    set: &Arc<ErasureSet>,
+    object: &Arc<Register>,
+    fence: Fence,
+    born: Order,
+) -> Vec<BTreeSet<DataId>> {
+    let mut rows = Vec::new();
+    for _ in 0..LOOKS_MAX {
+        rows = raise_all(set, object, fence, Want::Born(born)).await;
+        if !rows.iter().flatten().any(Vec::is_empty) {
+            break;
+        }
+        sleep(LOOK_AFTER).await;
+    }
+    let own = |rows: &Option<Rows>| rows.as_ref().map(files_of).unwrap_or_default();
+    rows.iter().map(own).collect()
+}
+
+fn files_of(rows: &Rows) -> BTreeSet<DataId> {
+    let rows = rows.iter().filter_map(|answer| answer.row.as_ref());
+    rows.flat_map(|row| row.files.iter().copied()).collect()
 }
 
 /// The rows of a register on each drive, raised to a fence; `None` for drives that
@@ -132,12 +187,13 @@ async fn raise_all(
     set: &Arc<ErasureSet>,
     register: &Arc<Register>,
     fence: Fence,
-) -> Vec<Option<drive::Rows>> {
+    want: Want,
+) -> Vec<Option<Rows>> {
     let request = RowsRequest {
         raise: Some(fence),
         slot: fence.slot,
         register: Arc::clone(register),
-        want: Want::All,
+        want,
     };
     let answers = set.drives.iter().map(|drive| drive.rows(request.clone()));
     let answers = join_all(answers).await;
@@ -148,40 +204,30 @@ async fn sweep_part(
     set: &Arc<ErasureSet>,
     register: &Arc<Register>,
     fence: Fence,
-    listed: &Arc<[DataId]>,
+    listing: &Listing,
 ) -> Swept {
-    let rows = raise_all(set, register, fence).await;
-    let has = |rows: &Option<drive::Rows>| rows.as_ref().is_some_and(|rows| !rows.is_empty());
-    let whole = rows.iter().all(has);
-    // An object may list ten thousand files, and each of as many discards travels to every drive.
-    let own = rows.iter().flatten().flatten().map(|row| row.head.data);
-    let own: BTreeSet<DataId> = own.collect();
-    let keep: Arc<[DataId]> = own.into_iter().filter(|it| listed.contains(it)).collect();
-    let discard = |(drive, rows): (&Arc<dyn drive::Drive>, Option<drive::Rows>)| {
-        let named = |rows: drive::Rows| -> Vec<(Order, Order)> {
-            let names = rows.iter().map(|row| (row.head.born, row.head.order));
-            names.collect()
-        };
-        let reply = rows.map(named).map(|rows| {
-            let discard = Discard {
+    let answers = raise_all(set, register, fence, Want::All).await;
+    let has = |rows: &Option<Rows>| rows.as_ref().is_some_and(|rows| !rows.is_empty());
+    let (mut discards, mut kept) = (Vec::new(), false);
+    for (place, (drive, rows)) in set.drives.iter().zip(&answers).enumerate() {
+        let rows = rows.as_deref().unwrap_or_default();
+        if !rows.iter().all(|row| listing.spares(place, row)) {
+            kept = true;
+        } else if !rows.is_empty() {
+            let heads = || rows.iter().map(|row| row.head);
+            let files = heads().map(|head| head.data);
+            discards.push(drive.discard(Discard {
                 fence,
                 register: Arc::clone(register),
-                rows,
-                keep: Arc::clone(&keep),
-            };
-            (!discard.rows.is_empty()).then(|| drive.discard(discard))
-        });
-        async move {
-            match reply {
-                Some(Some(reply)) => reply.await.is_ok(),
-                Some(None) => true,
-                None => false,
-            }
+                rows: heads().map(|head| (head.born, head.order)).collect(),
+                keep: files.filter(|data| listing.files.contains(data)).collect(),
+            }));
         }
-    };
-    let done = join_all(set.drives.iter().zip(rows).map(discard)).await;
+    }
+    let discarded = join_all(discards).await;
     Swept {
-        gone: done.into_iter().all(|done| done),
-        whole,
+        done: answers.iter().all(Option::is_some) && discarded.iter().all(Result::is_ok),
+        kept,
+        whole: answers.iter().all(has),
     }
 }

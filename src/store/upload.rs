@@ -161,7 +161,7 @@ impl Upload {
     /// What an object may list of its parts: nothing, unless its completion was ever begun.
     fn listed(&self) -> Listed {
         match self.properties.upload {
-            None => Listed::These([].into()),
+            None => Listed::Nothing,
             Some(_) => Listed::Ask,
         }
     }

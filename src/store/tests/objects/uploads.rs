@@ -344,6 +344,27 @@ async fn parts_that_missed_different_drives_are_read_and_healed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_drive_too_full_for_the_object_keeps_its_parts_listed() {
+    let rig = Rig::new(3, 1);
+    let store = rig.store(1);
+    let id = create(&store, "k").await.unwrap();
+    let part = large_part(&store, "k", id, 1).await;
+    rig.twins[0].fail(Fault::Full);
+    complete(&store, "k", id, vec![part.clone()]).await.unwrap();
+    for _ in 0..2 {
+        calm().await;
+        calm().await;
+        assert!(!walk(&store, Depth::Rows).await.is_healed());
+        assert_eq!(rig.twins[0].files(), [part.extent.data]);
+        assert_eq!(rig.twins[0].orphans(), [], "they would be removed");
+    }
+    rig.twins[0].mend(Fault::Full);
+    walk(&store, Depth::Rows).await;
+    walk(&store, Depth::Rows).await;
+    assert!(walk(&store, Depth::Rows).await.is_healed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn parts_damaged_on_different_drives_are_no_loss() {
     let rig = Rig::new(2, 2);
     let store = rig.store(1);
