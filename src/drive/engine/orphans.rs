@@ -11,8 +11,6 @@ use crate::files::{Walk, Walked};
 use crate::index::Access;
 use crate::register::Register;
 
-/// A staged file that waited this long for its commit is given up.
-const STAGED_MAX: Duration = Duration::from_secs(3600);
 /// A file younger than this is left alone, unless it is of an earlier life: its commit may be sent again, and then needs no new one.
 const YOUNG: Duration = Duration::from_secs(2 * 3600);
 /// How often all shard files are walked, and how soon after a crash, which forgets those that were to be removed.
@@ -60,7 +58,6 @@ impl<'a> Orphans<'a> {
             return false;
         }
         let Some(walk) = &mut self.walk else {
-            self.shared.shards.discard_stale(STAGED_MAX);
             self.walk = Some(self.shared.shards.walk());
             return true;
         };

@@ -36,8 +36,12 @@ const MOVE_BYTES: usize = 1 << 20;
 const SPARES_MAX: usize = SPARES + 1;
 /// Registers handed to the committer from one merge, as more may be superseded in them.
 const REVISITS_MAX: usize = 10_000;
+/// A merge may take minutes: after so many entries it sees to what cannot wait.
+const LOOK_UP_EVERY: u64 = 1 << 14;
 /// How often this thread looks around unasked.
 const TICK: Duration = Duration::from_secs(60);
+/// A staged file that waited this long for its commit is given up: its write was refused.
+const STAGED_MAX: Duration = Duration::from_secs(3600);
 /// How often a segment that is still being read is looked at again.
 const LEAVING: Duration = Duration::from_millis(50);
 
@@ -84,6 +88,7 @@ pub(super) fn run(keeper: &Arc<Keeper>, crashed: bool) {
         if tidy {
             shared.chores.add(|chores| chores.at_work = false);
         }
+        shared.shards.discard_stale(STAGED_MAX);
         if orphans.step() {
             // Heal may have written again what was damaged in them.
             tidier.damaged.clear();
@@ -282,9 +287,16 @@ fn merge(keeper: &Keeper, runs: &[RunMeta], range: &Range<usize>) -> Result<(), 
     } else {
         Depth::Above
     };
-    let mut finder = Finder::new(shared);
+    let (mut finder, mut passed) = (Finder::new(shared), 0_u64);
     replace(keeper, metas, |writer| {
         compact(inputs, depth, writer, |key, value| {
+            passed += 1;
+            if passed.is_multiple_of(LOOK_UP_EVERY) {
+                if shared.chores.look(|chores| chores.stop) {
+                    return Err(Error::Offline("it closes".into()));
+                }
+                remove_doomed(shared);
+            }
             finder.look_at(key, value)
         })
     })?;
