@@ -239,7 +239,7 @@ pub struct Scan {
     pub delimiter: Option<Arc<[u8]>>,
     /// `Want::Latest` or `Want::All` for each register.
     pub want: Want,
-    /// Stop after about this many rows, at a register's end.
+    /// Stop after about this many rows, at a register's end. A page may end sooner, even without any.
     pub rows_max: usize,
 }
 

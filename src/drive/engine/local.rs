@@ -535,7 +535,8 @@ impl Drive for LocalDrive {
     }
 
     fn scan(&self, scan: Scan) -> Reply<ScanPage> {
-        self.read(move |shared| shared.read_page(&scan))
+        let marks_max = self.limits.marks_max;
+        self.read(move |shared| shared.read_page(&scan, marks_max))
     }
 
     fn settle(&self, settles: Settles) {

@@ -25,6 +25,8 @@ pub struct Limits {
     pub timeouts: u32,
     /// Bytes of index blocks kept in memory.
     pub cache_bytes: usize,
+    /// Marks of removed entries that one page of a scan passes: millions may lie side by side, and a read has its time.
+    pub marks_max: usize,
     /// Shard files kept open for reading.
     pub open_files: usize,
     /// Buffers of 2 MiB in which short frames are gathered for long writes.
@@ -59,6 +61,7 @@ impl Default for Limits {
             reads_waiting: 4096,
             timeouts: 8,
             cache_bytes: 2 << 20,
+            marks_max: 100_000,
             open_files: OPEN_FILES_MAX,
             gather_buffers: 6,
             segment_len_max: SEGMENT_LEN,

@@ -298,9 +298,10 @@ impl Shared {
         self.settled.read().covers(slot, order)
     }
 
-    /// Reads a page of a scan.
-    pub(super) fn read_page(&self, scan: &Scan) -> Result<ScanPage, Error> {
-        self.try_page(scan).map_err(|error| self.count(error))
+    /// Reads a page of a scan, which ends early behind so many marks of entries that are gone.
+    pub(super) fn read_page(&self, scan: &Scan, marks_max: usize) -> Result<ScanPage, Error> {
+        self.try_page(scan, marks_max)
+            .map_err(|error| self.count(error))
     }
 
     /// Whether a row has no shard, or no more of it is left than the index has.
@@ -327,12 +328,13 @@ impl Shared {
         }
     }
 
-    fn try_page(&self, scan: &Scan) -> Result<ScanPage, Error> {
+    fn try_page(&self, scan: &Scan, marks_max: usize) -> Result<ScanPage, Error> {
         let start = scan.start.as_slice().max(&scan.prefix).max(&keys::ROWS);
         let mut walk = self.tree().walk(start)?;
-        let mut page = Page::new(scan);
+        let (mut page, mut marks) = (Page::new(scan), 0);
         loop {
-            let Some((key, value)) = walk.next_under(&scan.prefix)? else {
+            let next = walk.next_entry()?;
+            let Some((key, value)) = next.filter(|(key, _)| key.starts_with(&scan.prefix)) else {
                 // The last register of all, or of the prefix.
                 page.end_register(&self.settled.read());
                 return Ok(page.page);
@@ -340,22 +342,25 @@ impl Shared {
             let Some((register, _)) = key.split_last_chunk::<{ Register::ROW_LEN }>() else {
                 continue;
             };
-            if page.is_new(register) {
+            marks += usize::from(value.is_none());
+            let is_tired = marks > marks_max && register > start;
+            if (value.is_some() || is_tired) && page.is_new(register) {
                 let skip = page.end_register(&self.settled.read());
                 if let Some(to) = skip.filter(|to| key < to.as_slice()) {
-                    if page.is_full() {
+                    if page.is_full() || is_tired {
                         page.page.next = Some(to);
                         return Ok(page.page);
                     }
                     walk.seek(&to)?;
                     continue;
                 }
-                if page.is_full() {
+                if page.is_full() || is_tired {
                     page.page.next = Some(register.to_vec());
                     return Ok(page.page);
                 }
                 page.begin_register(register);
             }
+            let Some(value) = value else { continue };
             let value =
                 decode_value(key, value).ok_or(Error::Corrupt("index entry does not parse"))?;
             let bare = scan.want == Want::All && self.is_bare(register, &value)?;

@@ -13,8 +13,8 @@ use types::{
 
 use super::{LocalDrive, Options};
 use crate::contract::{
-    Commit, Committed, Drive, Error, Fence, Identity, MetaWrite, Row, RowAnswer, RowsRequest,
-    SettleMark, Settles, Status, Want,
+    Commit, Committed, Discard, Drive, Error, Fence, Identity, MetaWrite, Row, RowAnswer,
+    RowsRequest, Scan, SettleMark, Settles, Status, Want,
 };
 use crate::files::{Scratch, format};
 use crate::register::Register;
@@ -400,5 +400,42 @@ fn values_of_the_small_store_are_sealed_and_open_with_the_secret_alone() {
         assert!(matches!(refused, Some(Error::Offline(why)) if why.contains("another secret")));
         let found = opened(scratch.path()).meta_scan(name.clone()).await;
         assert_eq!(found.unwrap(), [(name, value)]);
+    });
+}
+
+#[test]
+fn a_page_ends_among_many_marks_and_the_next_goes_on() {
+    let scratch = formatted();
+    let mut options = Options::new(secret());
+    options.limits.marks_max = 3;
+    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    runtime().block_on(async {
+        for sequence in 1..=20 {
+            let commit = commit(&format!("{sequence:02}"), sequence, 1);
+            let discard = Discard {
+                fence: commit.fence,
+                register: Arc::clone(&commit.register),
+                rows: vec![(at(sequence), at(sequence))],
+                keep: [].into(),
+            };
+            drive.commit(commit).await.unwrap();
+            if sequence % 10 != 4 {
+                drive.discard(discard).await.unwrap();
+            }
+        }
+        let (mut next, mut pages, mut found) = (Some(Vec::new()), 0, Vec::new());
+        while let Some(start) = next {
+            let page = drive.scan(Scan {
+                start,
+                prefix: Vec::new(),
+                delimiter: None,
+                want: Want::All,
+                rows_max: 100,
+            });
+            let page = page.await.unwrap();
+            found.extend(page.rows.iter().map(|row| row.head.order.sequence));
+            (next, pages) = (page.next, pages + 1);
+        }
+        assert_eq!((found, pages), (vec![4, 14], 6));
     });
 }

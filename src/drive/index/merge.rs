@@ -114,7 +114,7 @@ impl Merge {
     }
 
     /// The next key and its newest value, or `None` where that is a mark.
-    pub(super) fn next_entry(&mut self) -> Result<Option<Entry<'_>>, Error> {
+    pub(crate) fn next_entry(&mut self) -> Result<Option<Entry<'_>>, Error> {
         self.step()?;
         Ok(self
             .front()
