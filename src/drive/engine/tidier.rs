@@ -40,8 +40,10 @@ const REVISITS_MAX: usize = 10_000;
 const LOOK_UP_EVERY: u64 = 1 << 14;
 /// How often this thread looks around unasked.
 const TICK: Duration = Duration::from_secs(60);
-/// A staged file that waited this long for its commit is given up: its write was refused.
-const STAGED_MAX: Duration = Duration::from_secs(3600);
+/// A staged file that waited this long for its commit is given up: its write was refused. Heal and moves may stage for hours
+/// before they commit, so only a full drive is impatient.
+const STAGED_MAX: Duration = Duration::from_secs(24 * 3600);
+const STAGED_MAX_FULL: Duration = Duration::from_secs(3600);
 /// How often a segment that is still being read is looked at again.
 const LEAVING: Duration = Duration::from_millis(50);
 
@@ -88,7 +90,10 @@ pub(super) fn run(keeper: &Arc<Keeper>, crashed: bool) {
         if tidy {
             shared.chores.add(|chores| chores.at_work = false);
         }
-        shared.shards.discard_stale(STAGED_MAX);
+        shared.shards.discard_stale(match shared.health.is_full() {
+            true => STAGED_MAX_FULL,
+            false => STAGED_MAX,
+        });
         if orphans.step() {
             // Heal may have written again what was damaged in them.
             tidier.damaged.clear();
