@@ -100,14 +100,13 @@ impl ErasureSet {
         };
         let named = complete.parts.iter().map(|part| &part.extent);
         let extents = self.extents_now(at, &pass, named).await?;
-        let files = extents.iter().map(|extent| extent.data).collect();
         let touched = self.mark(at, &pass, touched).await?;
         let fragile = self.fragile.of_parts(&at.parts());
         let written = self
             .assemble(at, &pass, &touched, complete, extents)
             .await?;
         self.fragile.inherit(&at.object.register, fragile);
-        let listed = Listed::These(written.order, files);
+        let listed = Listed::Of(written.order);
         if let Err(error) = end(self, at, pass, &touched, listed, complete.now).await {
             // The object is there. Whoever finds the upload finds it completed.
             tracing::warn!(%error, "the end of an upload could not be noted");

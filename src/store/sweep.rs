@@ -30,12 +30,12 @@ const LOOKS_MAX: usize = 20;
 const LOOK_AFTER: Duration = Duration::from_millis(100);
 
 /// The files of parts that the object lists, which must stay.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) enum Listed {
     /// None: no object was made.
     Nothing,
-    /// These, by the version that was born then.
-    These(Order, BTreeSet<DataId>),
+    /// Those of the version that was born then.
+    Of(Order),
     /// Only the object's rows tell. A row that never counted may still be on its way from an
     /// older holder to some drive, and be finished: so all drives must tell, under the fence.
     Ask,
@@ -81,14 +81,7 @@ pub(crate) async fn sweep(set: Arc<ErasureSet>, at: UploadSpot, _pass: Pass, lis
 async fn try_sweep(set: &Arc<ErasureSet>, at: &UploadSpot, listed: Listed) -> Result<(), Error> {
     let slot = at.upload.slot;
     let fence = set.holder.lease(slot)?.fence;
-    let listing = match listed {
-        Listed::Nothing => Listing::default(),
-        Listed::These(born, files) => {
-            let by_place = listed_soon(set, &at.object.register, fence, born).await;
-            Listing { files, by_place }
-        }
-        Listed::Ask => listed_by(set, &at.object.register, fence).await?,
-    };
+    let listing = listed_soon(set, &at.object.register, fence, listed).await?;
     let scan = Scan {
         start: at.parts(),
         prefix: at.parts(),
@@ -157,23 +150,41 @@ async fn listed_by(
     Ok(listing)
 }
 
-/// What each drive lists of a version that was just committed. The last ones may be a moment behind.
+/// What each drive lists of an object that was just committed. The last ones may be a moment behind.
 async fn listed_soon(
     set: &Arc<ErasureSet>,
     object: &Arc<Register>,
     fence: Fence,
-    born: Order,
-) -> Vec<BTreeSet<DataId>> {
-    let mut rows = Vec::new();
-    for _ in 0..LOOKS_MAX {
-        rows = raise_all(set, object, fence, Want::Born(born)).await;
-        if !rows.iter().flatten().any(Vec::is_empty) {
-            break;
+    listed: Listed,
+) -> Result<Listing, Error> {
+    let mut looks = 0;
+    loop {
+        let answers = match listed {
+            Listed::Nothing => return Ok(Listing::default()),
+            Listed::Of(born) => raise_all(set, object, fence, Want::Born(born)).await,
+            Listed::Ask => Vec::new(),
+        };
+        let known = || answers.iter().flatten().map(files_of);
+        // A version that none has was replaced, or is damaged.
+        let (listing, is_even) = match known().find(|files| !files.is_empty()) {
+            Some(files) => {
+                let own = |rows: &Option<Rows>| rows.as_ref().map(files_of).unwrap_or_default();
+                let is_even = known().all(|own| own == files);
+                let by_place = answers.iter().map(own).collect();
+                (Listing { files, by_place }, is_even)
+            }
+            None => {
+                let listing = listed_by(set, object, fence).await?;
+                let is_even = listing.by_place.iter().all(|own| *own == listing.files);
+                (listing, is_even)
+            }
+        };
+        looks += 1;
+        if is_even || looks == LOOKS_MAX {
+            return Ok(listing);
         }
         sleep(LOOK_AFTER).await;
     }
-    let own = |rows: &Option<Rows>| rows.as_ref().map(files_of).unwrap_or_default();
-    rows.iter().map(own).collect()
 }
 
 fn files_of(rows: &Rows) -> BTreeSet<DataId> {
