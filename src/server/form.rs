@@ -122,18 +122,18 @@ impl Formed {
 
 /// The drives of a node that is alone: looks, formats and opens in one go.
 pub(crate) fn form(config: &Config) -> Result<Formed, FormError> {
-    form_within(config, Limits::default())
+    form_within(config, None)
 }
 
-/// As [`form`], with drives that keep to these limits.
-pub(crate) fn form_within(config: &Config, limits: Limits) -> Result<Formed, FormError> {
+/// As [`form`], with drives that keep to these limits, if any, and not to their share of the process's.
+pub(crate) fn form_within(config: &Config, limits: Option<Limits>) -> Result<Formed, FormError> {
     if config.nodes.len() > 1 {
         return Err(FormError::Unfounded);
     }
     let nobody =
         |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
     let mut looked = look(config, NodeId::new(1))?;
-    looked.limits = limits;
+    looked.limits = limits.unwrap_or(looked.limits);
     looked.form(None, nobody)
 }
 

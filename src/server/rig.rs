@@ -113,7 +113,7 @@ impl Node {
         let drives = (0..DRIVES).map(|place| home.join(format!("{place}")).into_os_string());
         let command = ["sarsen", "server"].map(OsString::from);
         let config = load(command.into_iter().chain(drives), &Tests).unwrap();
-        let formed = tokio::task::spawn_blocking(move || form_within(&config, limits)).await;
+        let formed = tokio::task::spawn_blocking(move || form_within(&config, Some(limits))).await;
         let formed = formed.unwrap().unwrap();
         let config = LedgerConfig::alone(formed.drives(), formed.secret.clone(), 1);
         let ledger = Ledger::open(config).await.unwrap();
