@@ -160,6 +160,30 @@ def what_a_disk_cannot_read_is_served_around_and_written_elsewhere():
 
 
 @check
+def an_index_that_cannot_be_read_for_some_seconds_costs_no_rows_and_no_vote():
+    with on_failing_disk() as (server, disk, s3, bucket, keys):
+        for number in range(300):
+            s3.put_object(Bucket=bucket, Key=f"{number:03}{'x' * 500}")
+        server.stop()
+        server.start()
+        healed(server)
+        run = max((server.drives[0] / "index/runs").iterdir(), key=lambda path: path.stat().st_size)
+        at = disk.where(run)
+        disk.set(f"reads {at} {at + run.stat().st_size}")
+
+        def meets_it():
+            forget(run)
+            equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "the list")
+            return "cannot be read for now" in server.log.read_text()
+
+        soon("the drive has met the fault", meets_it)
+        time.sleep(2)
+        disk.set(ORDER)
+        equal(("does not vote" in server.log.read_text(), server.metric("sarsen_drives_joining")), (False, 0), "whether it gave up")
+        whole(server, bucket, keys, "the disk reads again")
+
+
+@check
 def a_batch_whose_sync_failed_is_not_believed_by_the_next_start():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
         disk.fail_writes(segment(server.drives[0]))

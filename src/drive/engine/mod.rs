@@ -29,6 +29,7 @@ mod read;
 mod replay;
 mod reserve;
 mod row;
+mod salvage;
 mod segment;
 mod settled;
 mod shared;

@@ -10,18 +10,19 @@ use tokio::sync::oneshot;
 use types::{Order, Slot, VersionId};
 
 use super::committer::SLACK;
-use super::entry::{self, Entry, Standing};
+use super::entry::{self, Entry};
 use super::head::{self, Location};
 use super::keeper::Keeper;
 use super::keys;
 use super::orphans::Orphans;
 use super::queue::{Answer, Job, MovedRow};
 use super::replay::Reader;
+use super::salvage::Salvager;
 use super::segment::{FIRST_BATCH, Purpose, SPARES, Segment};
 use super::shared::{Part, Shared};
 use crate::contract::Error;
 use crate::fault::{from_io, from_io_read};
-use crate::index::{Access, Depth, Run, RunMeta, RunWriter, Verdict, compact, pick, salvage};
+use crate::index::{Access, Depth, RunMeta, RunWriter, Verdict, compact, pick};
 use crate::register::Register;
 
 /// A segment is collected once less than one part in this many of it is live.
@@ -50,6 +51,7 @@ const LEAVING: Duration = Duration::from_millis(50);
 /// What this thread remembers.
 #[derive(Default)]
 struct Tidier {
+    salvager: Salvager,
     /// Segments that hold damaged rows: they stay until those are healed.
     damaged: HashSet<u64>,
     /// Runs that could not be merged: they stay.
@@ -78,13 +80,12 @@ pub(super) fn run(keeper: &Arc<Keeper>, crashed: bool) {
         }
         remove_doomed(shared);
         let tidy = shared.chores.look(|chores| {
+            chores.tidy |= tidier.salvager.is_due();
             chores.at_work = chores.tidy;
             std::mem::take(&mut chores.tidy)
         });
         if tidy {
-            salvage_damaged(keeper);
-            tidier.merge(keeper);
-            tidier.collect(keeper);
+            tidier.tidy(keeper);
         }
         tidier.recycle(keeper);
         if tidy {
@@ -130,15 +131,22 @@ fn is_tight(shared: &Shared) -> bool {
 #[cfg(test)]
 pub(super) fn tidy_once(keeper: &Keeper) {
     let mut tidier = Tidier::default();
-    salvage_damaged(keeper);
-    tidier.merge(keeper);
-    tidier.collect(keeper);
+    tidier.tidy(keeper);
     while !tidier.leaving.is_empty() {
         tidier.recycle(keeper);
     }
 }
 
 impl Tidier {
+    fn tidy(&mut self, keeper: &Keeper) {
+        self.salvager.salvage(keeper);
+        // They would meet the block, and take what they work on for damaged.
+        if !self.salvager.waits() {
+            self.merge(keeper);
+            self.collect(keeper);
+        }
+    }
+
     /// Merges runs as long as there are some worth it.
     fn merge(&mut self, keeper: &Keeper) {
         loop {
@@ -203,7 +211,10 @@ impl Tidier {
                 }
                 Err(error) => {
                     tracing::error!(segment = id, %error, "a segment cannot be collected");
-                    self.damaged.insert(id);
+                    // A lack of descriptors, say, tells nothing about the segment.
+                    if !matches!(error, Error::Io(_)) {
+                        self.damaged.insert(id);
+                    }
                 }
             }
         }
@@ -311,44 +322,8 @@ fn merge(keeper: &Keeper, runs: &[RunMeta], range: &Range<usize>) -> Result<(), 
     Ok(())
 }
 
-/// Writes runs in which a block is damaged again, without that block. What it held is lost to
-/// this drive: it does not vote until it is rebuilt.
-fn salvage_damaged(keeper: &Keeper) {
-    // What lies below a damaged block is read, and may turn out damaged then.
-    for _ in 0..2 * keeper.shared.tree().runs.len() {
-        let tree = keeper.shared.tree();
-        let Some(oldest) = tree.runs.iter().rposition(|run| run.is_damaged()) else {
-            return;
-        };
-        match salvage_run(keeper, tree.runs.get(oldest..).unwrap_or_default()) {
-            Ok(()) | Err(Error::Corrupt(_)) => {}
-            Err(error) => return keeper.report("salvaging a damaged run", &error),
-        }
-    }
-}
-
-/// Salvages the first of these, which lie one below the other.
-fn salvage_run(keeper: &Keeper, runs: &[Arc<Run>]) -> Result<(), Error> {
-    let Some((run, below)) = runs.split_first() else {
-        return Ok(());
-    };
-    let shared = &keeper.shared;
-    tracing::error!(
-        run = run.meta().id.0,
-        "a block of the index is damaged: the drive does not vote until it is rebuilt"
-    );
-    let join = || wait_for(shared, |answer| Job::Standing(Standing::Joining, answer));
-    join()?;
-    replace(keeper, std::slice::from_ref(run.meta()), |writer| {
-        let written = salvage(run, below, writer)?;
-        // That may have taken as long as a rebuild, which found the rows in the cache.
-        shared.health.set_lost_rows(true);
-        join().map(|()| written)
-    })
-}
-
 /// Puts one new run in the place of neighbouring ones.
-fn replace(
+pub(super) fn replace(
     keeper: &Keeper,
     metas: &[RunMeta],
     write: impl FnOnce(RunWriter) -> Result<RunMeta, Error>,
@@ -543,7 +518,7 @@ fn move_rows(shared: &Shared, moves: Vec<MovedRow>) -> Result<(), Error> {
 }
 
 /// Has the committer do a job.
-fn wait_for(shared: &Shared, job: impl FnOnce(Answer<()>) -> Job) -> Result<(), Error> {
+pub(super) fn wait_for(shared: &Shared, job: impl FnOnce(Answer<()>) -> Job) -> Result<(), Error> {
     let (answer, answered) = oneshot::channel();
     shared.queue.push(job(answer));
     answered

@@ -116,6 +116,15 @@ pub(crate) fn compact(
     writer.finish()
 }
 
+/// Copies a run of which a block could not be read, if all can now.
+pub(crate) fn copy_whole(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Error> {
+    run.pieces(|piece| match piece {
+        Piece::Entry(key, value) => writer.add(key, value),
+        Piece::Gap(.., error) => Err(error),
+    })?;
+    writer.finish()
+}
+
 /// Copies what still reads well of a damaged run. A block that does not may have held marks: what
 /// the runs below, newest first, have of its keys is hidden, lest it come back.
 pub(crate) fn salvage(
@@ -125,7 +134,7 @@ pub(crate) fn salvage(
 ) -> Result<RunMeta, Error> {
     run.pieces(|piece| match piece {
         Piece::Entry(key, value) => writer.add(key, value),
-        Piece::Gap(from, end) => hide(below, from, end, &mut writer),
+        Piece::Gap(from, end, _) => hide(below, from, end, &mut writer),
     })?;
     writer.finish()
 }

@@ -164,8 +164,8 @@ impl BlockIndex {
 pub(super) enum Piece<'p> {
     /// A key, and its value or `None` for a mark.
     Entry(&'p [u8], Option<&'p [u8]>),
-    /// From that key on up to that one, nothing can be read.
-    Gap(&'p [u8], Bound<&'p [u8]>),
+    /// From that key on up to that one, nothing can be read, and why.
+    Gap(&'p [u8], Bound<&'p [u8]>, Error),
 }
 
 /// An open run: its block index and filter are in memory, blocks are read when needed.
@@ -276,12 +276,12 @@ impl Run {
                 read = self.read_block(block, &mut bytes, Access::Scan);
             }
             match read {
-                Err(Error::Corrupt(_)) => {
+                Err(error @ Error::Corrupt(_)) => {
                     let end = match block + 1 < blocks {
                         true => Bound::Excluded(self.index.start(block + 1)),
                         false => Bound::Included(&*self.meta.last),
                     };
-                    each(Piece::Gap(self.index.start(block), end))?;
+                    each(Piece::Gap(self.index.start(block), end, error))?;
                     continue;
                 }
                 read => read?,
