@@ -510,6 +510,11 @@ impl Ledger {
         self.leader() == Some(self.node)
     }
 
+    /// Whether Raft has ended on this node, for good.
+    pub fn has_ended(&self) -> bool {
+        self.raft.metrics().borrow().running_state.is_err()
+    }
+
     /// Who leads, as far as this node knows.
     pub fn leader(&self) -> Option<u64> {
         let metrics = self.raft.metrics();

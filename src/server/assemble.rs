@@ -41,7 +41,7 @@ use crate::inventory::{self, Inventory};
 use crate::journal::Journal;
 use crate::keyring::{forbid_core_dumps, keep_keys, open_keyring};
 use crate::listen::{BindError, Door, Entrance, bind};
-use crate::machine::memory_max;
+use crate::machine::{keep_a_thread, memory_max};
 use crate::metrics::Metrics;
 use crate::opening::Opening;
 use crate::operator::Desk;
@@ -98,6 +98,7 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
     let program = std::env::current_exe()?;
     let reins = Arc::<Reins>::default();
     let runtime = Runtime::new()?;
+    runtime.spawn(keep_a_thread());
     let served = runtime.block_on(run(config, &reins));
     runtime.shutdown_background();
     match served {

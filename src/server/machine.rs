@@ -12,12 +12,22 @@ use rustix::fs::{major, minor};
 use rustix::process::{Resource, getrlimit};
 use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The system counts load in parts of this.
 const LOAD_UNIT: u64 = 1 << 16;
 /// It counts time in these, whatever its clock does: time(7).
 pub(crate) const TICK_MS: u64 = 10;
+
+/// Keeps one of the runtime's threads for blocking work from ending, as they do after ten idle seconds. Never ends. If there is
+/// none and the system refuses another, tokio panics in whoever brings work, and that may be a task that is never begun again.
+pub(crate) async fn keep_a_thread() {
+    loop {
+        // In a task of its own, for that panic.
+        tokio::spawn(async { spawn_blocking(|| ()).await });
+        sleep(Duration::from_secs(4)).await;
+    }
+}
 
 /// All of it but what the node itself does.
 pub(crate) fn machine() -> Vitals {

@@ -20,7 +20,7 @@ use types::DriveId;
 use crate::form::{EMPTY, Formed, MOUNT_MISSING, Terms, open_one, random};
 use crate::intent::{seat_of, votes_by_right};
 use crate::rebuild::tell_store;
-use crate::seat::{NOBODY, Seat, identity_at};
+use crate::seat::{NOBODY, Seat, close_apart, identity_at};
 use crate::terrain::unfit;
 
 /// How often an empty seat is looked at.
@@ -178,7 +178,7 @@ struct Guest(Option<LocalDrive>);
 impl Drop for Guest {
     fn drop(&mut self) {
         if let Some(drive) = self.0.take() {
-            thread::spawn(move || drop(drive));
+            close_apart(drive);
         }
     }
 }

@@ -168,7 +168,7 @@ impl Seat {
     pub(crate) fn refuse(&self, error: &str) {
         tracing::error!(path = %self.path().display(), error, "a drive is offline");
         if let Some(drive) = self.leave(error) {
-            std::thread::spawn(move || drop(drive));
+            close_apart(drive);
         }
     }
 }
@@ -225,4 +225,9 @@ impl Drive for Seat {
     fn positions(&self) -> (u64, Vec<(u8, u64)>) {
         self.sitting.read().drive().positions()
     }
+}
+
+/// Lets go of a drive, which may block, on a thread of its own; here, if there is none to be had.
+pub(crate) fn close_apart(drive: impl Send + 'static) {
+    drop(std::thread::Builder::new().spawn(move || drop(drive)));
 }

@@ -266,9 +266,10 @@ impl ThisNode {
     /// How all looks from here, with the drives of that node as the local ones.
     fn health_around(&self, node: NodeId) -> HealthView {
         let members = self.colleagues.as_ref().map(Colleagues::members);
+        let has_ended = self.ledger.has_ended() || members.is_some_and(Members::has_ended);
         let phase = if *self.draining.borrow() {
             Phase::Draining
-        } else if self.access.check_age().is_err() || members.is_some_and(Members::has_ended) {
+        } else if self.access.check_age().is_err() || has_ended {
             Phase::Stale
         } else {
             Phase::Serving

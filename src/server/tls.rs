@@ -309,7 +309,7 @@ impl Certificates {
                 this.refresh()
             });
             let Ok((taken, refused)) = look.await else {
-                return;
+                continue;
             };
             for error in refused {
                 tracing::error!(%error, "a certificate was refused; the old one stays");

@@ -174,14 +174,14 @@ fn prepare_spares(keeper: &Keeper) -> bool {
     true
 }
 
-/// Fills prepared segments, until there is something else to do.
+/// Fills prepared segments, until there is something else to do. That only makes syncs faster: the drive can do without.
 fn fill_spares(keeper: &Keeper) {
     let shared = &keeper.shared;
     while !shared.chores.look(|chores| is_due(chores)) {
         match shared.segments.fill_step() {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => return keeper.report("filling a segment", &from_io(&error)),
+            Err(error) => return tracing::debug!(%error, "a segment is not filled"),
         }
     }
 }

@@ -133,22 +133,31 @@ impl Keeper {
         next.standing = self.shared.health.standing();
         next.fences = self.fences();
         next.settled = self.shared.settled.read().clone();
-        self.manifests
-            .write(&next, &self.shared.failpoints)
-            .map_err(|error| from_io(&error))?;
-        let generation = next.generation;
-        let gone = checkpoint.current.runs.iter().map(|run| run.id);
-        let gone: Vec<RunId> = gone
-            .filter(|id| next.runs.iter().all(|run| run.id != *id))
-            .collect();
-        checkpoint
-            .obsolete
-            .extend(gone.into_iter().map(|id| (id, generation)));
+        if let Err(error) = self.manifests.write(&next, &self.shared.failpoints) {
+            self.give_up(&mut checkpoint, &next);
+            return Err(from_io(&error));
+        }
+        let gone = only_in(&checkpoint.current, &next);
+        let gone = gone.into_iter().map(|id| (id, next.generation));
+        checkpoint.obsolete.extend(gone);
         checkpoint.previous_replay = checkpoint.current.replay;
         checkpoint.current = next;
         self.install(&tree, tree_next);
         self.remove_runs(&mut checkpoint);
         Ok(())
+    }
+
+    /// Gives back the space of the new runs of a manifest that could not be written: the next try makes others. If it got as
+    /// far as its name, a start may go by it until it is written again.
+    fn give_up(&self, checkpoint: &mut Checkpoint, failed: &Manifest) {
+        for id in only_in(failed, &checkpoint.current) {
+            if self.manifests.may_have(failed.generation) {
+                checkpoint.obsolete.push((id, failed.generation));
+            } else {
+                // One that cannot be removed now is removed at the next start.
+                let _ = fs::remove_file(run_path(&self.runs, id));
+            }
+        }
     }
 
     /// Puts the changed tree in place, with whatever the committer froze meanwhile.
@@ -207,6 +216,13 @@ impl Keeper {
             other => tracing::error!(what, error = %other, "drive upkeep failed"),
         }
     }
+}
+
+/// The runs that one manifest lists and another does not.
+fn only_in(one: &Manifest, other: &Manifest) -> Vec<RunId> {
+    let ids = one.runs.iter().map(|run| run.id);
+    ids.filter(|id| other.runs.iter().all(|run| run.id != *id))
+        .collect()
 }
 
 /// Makes the names in a directory durable.

@@ -62,23 +62,7 @@ impl LocalDrive {
         let shared = opened.shared;
         let limits = options.limits.clone();
         let keeper = Arc::new(opened.keeper);
-        let mut threads = Vec::new();
         let writable = opened.beginning.is_some();
-        if let Some(beginning) = opened.beginning {
-            let (place, crashed) = (expected.place, beginning.replayed > 0);
-            let committer = Committer::new(Arc::clone(&shared), beginning);
-            threads.push(spawn(format!("drive-{place}-commit"), move || {
-                committer.run()
-            })?);
-            let flushing = Arc::clone(&keeper);
-            threads.push(spawn(format!("drive-{place}-flush"), move || {
-                flusher::run(&flushing)
-            })?);
-            let tidying = Arc::clone(&keeper);
-            threads.push(spawn(format!("drive-{place}-tidy"), move || {
-                tidier::run(&tidying, crashed)
-            })?);
-        }
         let drive = Self {
             identity: expected.clone(),
             stages: Stages::new(
@@ -90,8 +74,17 @@ impl LocalDrive {
             keeper,
             lane: Lane::new(&limits),
             limits,
-            threads: Mutex::new(threads),
+            threads: Mutex::default(),
         };
+        // Only now: if one cannot be had, the others are stopped, and let go of the drive.
+        if let Some(beginning) = opened.beginning {
+            let crashed = beginning.replayed > 0;
+            let committer = Committer::new(Arc::clone(&drive.shared), beginning);
+            let (flushing, tidying) = (Arc::clone(&drive.keeper), Arc::clone(&drive.keeper));
+            drive.begin("commit", move || committer.run())?;
+            drive.begin("flush", move || flusher::run(&flushing))?;
+            drive.begin("tidy", move || tidier::run(&tidying, crashed))?;
+        }
         if opened.damaged && writable {
             drive.leave_damage_behind();
         } else if writable && drive.shared.segments.spares() < SPARES {
@@ -138,7 +131,7 @@ impl LocalDrive {
     }
 
     /// Has what is in memory written to a run soon. The answer comes once it takes no more rows.
-    fn freeze(&self) -> oneshot::Receiver<Result<(), Error>> {
+    pub(super) fn freeze(&self) -> oneshot::Receiver<Result<(), Error>> {
         let (answer, frozen) = oneshot::channel();
         self.shared.queue.push(Job::Freeze(answer));
         frozen
@@ -278,6 +271,12 @@ impl LocalDrive {
             .wait(limit, |chores| chores.frozen.is_empty());
     }
 
+    /// Its runs, newest first.
+    #[cfg(test)]
+    pub(super) fn runs(&self) -> Vec<Arc<crate::index::Run>> {
+        self.shared.tree().runs.clone()
+    }
+
     /// From now on nothing of the segment that is written to can be read.
     #[cfg(test)]
     pub(super) fn lose_log(&self) {
@@ -302,6 +301,12 @@ impl LocalDrive {
     #[cfg(test)]
     pub(super) fn tidy(&self) {
         tidier::tidy_once(&self.keeper);
+    }
+
+    fn begin(&self, job: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Error> {
+        let thread = spawn(format!("drive-{}-{job}", self.identity.place), work)?;
+        self.threads.lock().push(thread);
+        Ok(())
     }
 
     fn stop(&self) {

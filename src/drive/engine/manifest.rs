@@ -284,6 +284,11 @@ impl Manifests {
         Ok(())
     }
 
+    /// `false` if there surely is no file of that generation.
+    pub(super) fn may_have(&self, generation: u64) -> bool {
+        self.path(generation).try_exists().unwrap_or(true)
+    }
+
     fn path(&self, generation: u64) -> PathBuf {
         self.directory.join(format!("{PREFIX}{generation:016x}"))
     }

@@ -429,20 +429,21 @@ impl Segments {
         let zeros = zeros.get(aligned..aligned + step).unwrap_or_default();
         // Else a quarter of the CPU went into copies of zeros that nobody reads.
         let direct = self.open_direct(segment.id, true)?;
+        // A failed sync is told once for each open file, and the log must hear of it, too.
+        let own = self.open_file(segment.id, true)?;
         let spares = self.spares.lock();
         // Once in use it holds batches.
         if spares.ready.iter().any(|ready| ready.id == segment.id) {
-            let file = direct.as_ref().unwrap_or(&segment.file);
-            match file.write_all_at(zeros, hole) {
+            match direct.as_ref().unwrap_or(&own).write_all_at(zeros, hole) {
                 // Opened directly but refused at the first write: its blocks are larger.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                    segment.file.write_all_at(zeros, hole)?;
+                    own.write_all_at(zeros, hole)?;
                 }
                 written => written?,
             }
         }
         drop(spares);
-        segment.file.sync_data()?;
+        own.sync_data()?;
         Ok(true)
     }
 

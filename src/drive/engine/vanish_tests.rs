@@ -1,7 +1,9 @@
 //! Files and directories are removed, cut or swapped behind a drive's back.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use types::DataId;
@@ -10,6 +12,7 @@ use super::tests::{formatted, identity, opened, put, register, runtime};
 use super::{LocalDrive, Options};
 use crate::contract::{Drive, Scan, Status, Want};
 use crate::files::Scratch;
+use crate::index::Access;
 use crate::sealing::tests::secret;
 
 /// Rows enough for three segments.
@@ -141,4 +144,40 @@ fn a_directory_among_the_files_of_the_index_is_ignored() {
     }
     let drive = open(scratch.path());
     assert!(drive.status() == Status::Online && bare(&drive).is_empty());
+}
+
+/// Fails if each try of a flush takes more of a disk that has no room for the manifest.
+#[test]
+fn a_run_goes_with_its_manifest_that_cannot_be_written() {
+    let scratch = formatted();
+    let drive = open(scratch.path());
+    write(&drive, 1);
+    let runs = || fs::read_dir(scratch.path().join("index/runs")).unwrap();
+    let before = runs().count();
+    fs::create_dir(scratch.path().join("index/MANIFEST.new")).unwrap();
+    drive.freeze().blocking_recv().unwrap().unwrap();
+    let limit = Instant::now() + Duration::from_secs(30);
+    while drive.status() == Status::Online {
+        assert!(Instant::now() < limit, "no flush was tried");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(runs().count(), before);
+}
+
+/// Fails if one bad read costs a drive its vote, or the place where it happened is kept.
+#[test]
+fn a_run_that_reads_well_again_is_written_anew_and_the_drive_votes_on() {
+    let scratch = filled();
+    let drive = open(scratch.path());
+    let run = drive.runs().pop().unwrap();
+    let name = format!("index/runs/{:016x}.run", run.meta().id.0);
+    let path = scratch.path().join(name);
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    let byte = fs::read(&path).unwrap()[9];
+    file.write_all_at(&[!byte], 9).unwrap();
+    assert!(run.iter_from(&[], Access::Scan).is_err());
+    file.write_all_at(&[byte], 9).unwrap();
+    drive.tidy();
+    assert!(drive.runs().iter().all(|run| !run.is_damaged()));
+    assert_eq!((drive.status(), bare(&drive)), (Status::Online, Vec::new()));
 }

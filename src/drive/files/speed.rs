@@ -5,14 +5,14 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, AtFlags, OFlags};
+use rustix::fs::{Advice, FlockOperation, OFlags};
 use rustix::io::Errno;
 
 use super::entries;
 use super::inspect::{PROBE_PREFIX, TMP, open_root};
 
 /// Writes a file of `len` bytes, which are `block` again and again, to the drive at `path`, syncs it, and reads it back from
-/// the disk. Says how long it took to write, and to read. Blocks. Nothing is left, but after a crash: the next start sweeps it.
+/// the disk. Says how long it took to write, and to read. Blocks. Nothing is left.
 /// Where that would take more than half of the room, nothing is written: clients need it.
 pub fn measure(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duration, Duration)> {
     let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
@@ -22,13 +22,17 @@ pub fn measure(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duration, Dur
     }
     let tmp = entries::open_directory(&root, TMP)?;
     let name = format!("{PROBE_PREFIX}speed");
-    let file = entries::create_file(&tmp, &name, OFlags::empty())?;
-    let measured = write(&file, len, block).and_then(|write| {
-        let read = read(&entries::open_file(&tmp, &name)?, len, block.len())?;
-        Ok((write, read))
-    });
-    rustix::fs::unlinkat(&tmp, &name, AtFlags::empty())?;
-    Ok(measured?)
+    // One at a time, or each would take half.
+    rustix::fs::flock(&tmp, FlockOperation::NonBlockingLockExclusive)?;
+    entries::remove_file(&tmp, &name)?;
+    let written = entries::create_file(&tmp, &name, OFlags::empty())?;
+    let to_read = entries::open_file(&tmp, &name);
+    // Without a name its room comes back however this process ends.
+    entries::remove_file(&tmp, &name)?;
+    Ok((
+        write(&written, len, block)?,
+        read(&to_read?, len, block.len())?,
+    ))
 }
 
 fn write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno> {

@@ -10,12 +10,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use seal::{DataKey, Salt};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::lines;
 use crate::cluster::clock_ms;
 
+/// So often, and after such pauses, a file is tried: descriptors may be lacking for a moment.
+const READS_MAX: usize = 10;
+const READ_AFTER: Duration = Duration::from_secs(1);
 /// What files that are being written end with.
 const UNFINISHED: &str = "new";
 /// A disk that takes longer is given up for the next.
@@ -104,9 +108,17 @@ impl Shelf {
 
     /// The records of a file.
     pub(super) async fn read(&self, file: &Shelved) -> io::Result<Vec<Bytes>> {
-        let path = file.path.clone();
-        let sealed = on_disk(move || fs::read(path)).await?;
-        self.open(&sealed)
+        let mut tries = 1;
+        loop {
+            let path = file.path.clone();
+            match on_disk(move || fs::read(path)).await {
+                // Records that are left out come behind later ones.
+                Err(error) if error.kind() != io::ErrorKind::NotFound && tries < READS_MAX => {}
+                sealed => return self.open(&sealed?),
+            }
+            tries += 1;
+            sleep(READ_AFTER).await;
+        }
     }
 
     /// The last of them. Blocks.
