@@ -2,6 +2,7 @@
 
 use std::error::Error as StdError;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, Connection, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -160,8 +161,16 @@ pub(crate) fn unsent(status: &Status) -> Option<&Unsent> {
 async fn keep(target: Target, load: Load, state: watch::Sender<State>) {
     let mut pause = PAUSE_MIN;
     let mismatches = Mismatches::default();
+    // It outlasts an attempt: with a name server that is down, each answer comes late.
+    let mut lookup = None;
     loop {
-        let why = match timeout(CONNECT_WITHIN, connect(&target, load)).await {
+        let attempt = async {
+            let begin = || Box::pin(lookup_host(target.address.clone()));
+            let found = lookup.get_or_insert_with(begin).await;
+            lookup = None;
+            connect(&target, &found?.collect::<Vec<_>>(), load).await
+        };
+        let why = match timeout(CONNECT_WITHIN, attempt).await {
             Ok(Ok((sender, connection))) => {
                 tracing::debug!(address = target.address, ?load, "connected");
                 state.send_replace(State::Up(sender));
@@ -194,9 +203,10 @@ type Conversation = Connection<TokioIo<TlsStream<Socket>>, Body, TokioExecutor>;
 
 async fn connect(
     target: &Target,
+    found: &[SocketAddr],
     load: Load,
 ) -> Result<(SendRequest<Body>, Conversation), Box<dyn StdError + Send + Sync>> {
-    let stream = TcpStream::connect(&target.address).await?;
+    let stream = TcpStream::connect(found).await?;
     stream.set_nodelay(true)?;
     let mut stream = target
         .tls
