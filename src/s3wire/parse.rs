@@ -38,7 +38,7 @@ pub struct Request {
 }
 
 /// Parses the head of a request. `path` and `query` are as they were sent, still encoded; the
-/// host is read from the headers. Unknown parameters and headers are ignored.
+/// host is read from the headers. Unknown headers are ignored, and so are parameters, unless they may select another operation.
 ///
 /// The result depends on the request alone: nothing has been authorised, nothing looked up.
 pub fn parse(
@@ -70,7 +70,7 @@ pub fn parse(
         body: BodyHeaders::from_headers(&headers, speaks)?,
         encryption: Encryption::from_headers(&headers, &op, &keys)?,
         keys,
-        unsupported: Feature::asked_for(&headers, &op)?,
+        unsupported: Feature::asked_for(&head, &op)?,
         op,
     })
 }

@@ -14,12 +14,13 @@ use crate::query::{Query, parse_version};
 use crate::token::token_position;
 
 /// Parameters that turn a request for a bucket into another one.
-const SELECTORS: [&str; 34] = [
+const SELECTORS: [&str; 36] = [
     "abac",
     "accelerate",
     "acl",
     "analytics",
     "cors",
+    "default-storage-class",
     "delete",
     "encryption",
     "events",
@@ -28,6 +29,7 @@ const SELECTORS: [&str; 34] = [
     "lifecycle",
     "location",
     "logging",
+    "metadataAnnotationTable",
     "metadataConfiguration",
     "metadataInventoryTable",
     "metadataJournalTable",
@@ -157,6 +159,11 @@ fn missing_names(selector: &str) -> [&'static str; 3] {
             "DeleteBucketAnalyticsConfiguration",
         ],
         "cors" => ["", "PutBucketCors", "DeleteBucketCors"],
+        "default-storage-class" => [
+            "GetBucketDefaultStorageClass",
+            "PutBucketDefaultStorageClass",
+            "",
+        ],
         "events" => ["ListenBucketNotification", "", ""],
         "intelligent-tiering" => [
             "GetBucketIntelligentTieringConfiguration",
@@ -174,6 +181,7 @@ fn missing_names(selector: &str) -> [&'static str; 3] {
             "DeleteBucketLifecycle",
         ],
         "logging" => ["", "PutBucketLogging", ""],
+        "metadataAnnotationTable" => ["", "UpdateBucketMetadataAnnotationTableConfiguration", ""],
         "metadataConfiguration" => [
             "GetBucketMetadataConfiguration",
             "",

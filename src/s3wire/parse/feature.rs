@@ -1,12 +1,13 @@
-//! Wishes in headers that this server cannot fulfil.
+//! Wishes that this server cannot fulfil.
 
 use http::HeaderMap;
 
 use crate::error::{ErrorCode, S3Error};
 use crate::field::filled;
 use crate::op::Op;
+use crate::parse::Head;
 
-/// Something that a header asks for and this server does not have.
+/// Something that a request asks for and this server does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// `x-amz-object-lock-*`, `x-amz-bucket-object-lock-enabled`.
@@ -25,6 +26,8 @@ pub enum Feature {
     DeleteCondition,
     /// A checksum that is not computed here, and so would not be compared.
     Checksum,
+    /// A change of a sub-resource that S3 has got since this was written.
+    SubResource,
 }
 
 impl Feature {
@@ -36,13 +39,18 @@ impl Feature {
             Self::WebsiteRedirect => "Website redirection",
             Self::Append => "Appending to an object",
             Self::Extract => "Extraction of archives",
-            Self::ForceDelete => "Forced deletion of a bucket",
+            Self::ForceDelete => "Forced deletion",
             Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "A checksum other than CRC32, CRC32C, CRC64NVME, SHA1 and SHA256",
+            Self::SubResource => "The sub-resource that the query names",
         })
     }
 
-    pub(super) fn asked_for(headers: &HeaderMap, op: &Op) -> Result<Option<Self>, S3Error> {
+    pub(super) fn asked_for(head: &Head<'_>, op: &Op) -> Result<Option<Self>, S3Error> {
+        if may_mean_another(head, op) {
+            return Ok(Some(Self::SubResource));
+        }
+        let headers = head.headers;
         if let Some(feature) = headers
             .keys()
             .find_map(|name| Self::of_header(name.as_str()))
@@ -58,7 +66,8 @@ impl Feature {
         if yes("x-amz-meta-snowball-auto-extract")? || yes("x-minio-extract")? {
             return Ok(Some(Self::Extract));
         }
-        if matches!(op, Op::DeleteBucket(_)) && yes("x-minio-force-delete")? {
+        // Of an object, it means all that begin so.
+        if matches!(op, Op::DeleteBucket(_) | Op::DeleteObject(_)) && yes("x-minio-force-delete")? {
             return Ok(Some(Self::ForceDelete));
         }
         acl(headers, op)
@@ -72,7 +81,9 @@ impl Feature {
             _ if name.starts_with("grant-") => Some(Self::Acl),
             "website-redirect-location" => Some(Self::WebsiteRedirect),
             "write-offset-bytes" => Some(Self::Append),
-            "if-match-last-modified-time" | "if-match-size" => Some(Self::DeleteCondition),
+            "if-match-initiated-time" | "if-match-last-modified-time" | "if-match-size" => {
+                Some(Self::DeleteCondition)
+            }
             "checksum-md5" | "checksum-sha512" => Some(Self::Checksum),
             _ if name.starts_with("checksum-xxhash") => Some(Self::Checksum),
             _ => None,
@@ -80,23 +91,40 @@ impl Feature {
     }
 }
 
+/// Whether the query has a name without a value, as those are that select sub-resources, and the request would replace or
+/// delete the whole if that were ignored.
+fn may_mean_another(head: &Head<'_>, op: &Op) -> bool {
+    let is_on_whole = matches!(
+        op,
+        Op::PutObject(_)
+            | Op::CopyObject(_)
+            | Op::DeleteObject(_)
+            | Op::CreateBucket(_)
+            | Op::DeleteBucket(_)
+    );
+    // Neither headers in a query, nor the numbers with which browsers get past caches.
+    let is_word = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_lowercase())
+            && !name.starts_with("x-")
+            && !name.starts_with("content-")
+    };
+    let mut pairs = head.query.pairs();
+    is_on_whole && pairs.any(|(name, value)| value.is_empty() && is_word(name))
+}
+
 /// Everything belongs to one owner, so the two canned ACLs that say so change nothing
 /// (S3 User Guide, "Controlling ownership of objects": bucket owner enforced).
 ///
-/// An object is stored whatever canned ACL it comes with, and policies alone say who reads it: programs that were set up for MinIO
-/// send `public-read` with each one.
+/// An object or a bucket is made whatever canned ACL it comes with, and policies alone say who reads it: programs that were set up
+/// for MinIO send `public-read` with each one, and some with every request.
 fn acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
-    let stores = matches!(
-        op,
-        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
-    );
     match filled(headers, "x-amz-acl")?.as_deref() {
         None | Some("private" | "bucket-owner-full-control") => {}
         Some(
             "public-read" | "public-read-write" | "authenticated-read" | "aws-exec-read"
             | "bucket-owner-read" | "log-delivery-write",
         ) => {
-            if !stores {
+            if matches!(op, Op::PutObjectAcl(_) | Op::PutBucketAcl(_)) {
                 return Ok(Some(Feature::Acl));
             }
         }

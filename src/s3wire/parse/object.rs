@@ -20,8 +20,9 @@ use crate::query::Query;
 use crate::range::{IfRange, range};
 
 /// Parameters that turn a request for an object into another one.
-const SELECTORS: [&str; 14] = [
+const SELECTORS: [&str; 15] = [
     "acl",
+    "annotation",
     "append",
     "attributes",
     "encryption",
@@ -119,6 +120,9 @@ fn sub_resource(
                 checksum: ChecksumWanted::from_headers(head.headers)?,
             }));
         }
+        (&Method::GET, "annotation") => "GetObjectAnnotation",
+        (&Method::PUT, "annotation") => "PutObjectAnnotation",
+        (&Method::DELETE, "annotation") => "DeleteObjectAnnotation",
         (&Method::PUT, "append") => "AppendObject",
         (&Method::PUT, "encryption") => "UpdateObjectEncryption",
         (&Method::GET, "lambdaArn") => "GetObjectLambda",

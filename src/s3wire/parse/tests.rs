@@ -229,10 +229,25 @@ fn wishes_that_cannot_be_fulfilled_are_seen() {
         Some(Feature::ObjectLock)
     );
     let force = [("x-minio-force-delete", "true")];
-    assert_eq!(
-        request("DELETE", "/abc", &force).unwrap().unsupported,
-        Some(Feature::ForceDelete)
-    );
+    for target in ["/abc", "/abc/prefix/"] {
+        let asked = request("DELETE", target, &force).unwrap().unsupported;
+        assert_eq!(asked, Some(Feature::ForceDelete), "{target}");
+    }
+}
+
+#[test]
+fn a_sub_resource_that_is_not_known_is_not_taken_for_the_whole() {
+    let asked = |method, target| request(method, target, &[]).unwrap().unsupported;
+    for method in ["PUT", "DELETE"] {
+        for target in ["/abc?novel", "/abc/k?novel=", "/abc/k?id=1&novel"] {
+            let asked = asked(method, target);
+            assert_eq!(asked, Some(Feature::SubResource), "{method} {target}");
+        }
+        for target in ["/abc/k?x-id=A", "/abc/k?1700000000", "/abc/k?x-amz-meta-a="] {
+            assert_eq!(asked(method, target), None, "{method} {target}");
+        }
+    }
+    assert_eq!(asked("GET", "/abc/k?download"), None);
 }
 
 #[test]
