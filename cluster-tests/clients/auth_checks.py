@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from urllib3 import encode_multipart_formdata
 
-from harness import REGION, Server, body, check, equal, refused, sign
+from harness import REGION, USER, Server, body, check, equal, refused, sign
 
 
 def code(answer):
@@ -73,7 +73,7 @@ def malformed_credentials_get_exact_codes():
                  ("an unknown field", authorization("SignedHeaders=", "Headers="), malformed),
                  ("another day", lambda headers: {**headers, "x-amz-date": "20200101T000000Z"}, malformed),
                  ("nothing but a name", lambda headers: {**headers, "authorization": "AWS4-HMAC-SHA256"}, malformed),
-                 ("version 2", lambda headers: {**headers, "authorization": "AWS user:signature"}, (400, "InvalidRequest")),
+                 ("version 2", lambda headers: {**headers, "authorization": f"AWS {USER}:signature"}, (403, "SignatureDoesNotMatch")),
                  ("a password", lambda headers: {**headers, "authorization": "Basic dTpw"}, (400, "InvalidRequest")),
                  ("no hash of the body", without("x-amz-content-sha256"), (400, "InvalidRequest")),
                  ("no date", without("x-amz-date"), (403, "AccessDenied")),

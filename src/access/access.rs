@@ -65,6 +65,14 @@ impl Identified {
         }
     }
 
+    /// The same, unless it was signed in version 2, which covers neither all of a query nor a body.
+    pub fn in_version_4(self) -> Result<Self, S3Error> {
+        match self.verified.as_ref().is_some_and(Verified::is_version_2) {
+            true => Err(of_auth(&auth::Error::UnsupportedMechanism)),
+            false => Ok(self),
+        }
+    }
+
     /// Whether a user signed themselves, or root: no program, and no session.
     pub fn is_in_person(&self) -> bool {
         let key = self.identity.access_key().map(AccessKey::as_str);
@@ -159,7 +167,7 @@ impl Access {
                 let key = signatory.signing_key(claim.scope());
                 claim.verify(view, &key, endpoint, now)
             }
-            Claim::Link(claim) => {
+            Claim::Version2(claim) => {
                 let bucket = domains.bucket_in(view.headers);
                 claim.verify(view, bucket.as_deref(), &signatory.secret, now)
             }

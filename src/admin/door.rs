@@ -227,9 +227,10 @@ impl Door {
             headers: &head.headers,
         };
         let domains = Domains::default();
-        self.access
-            .identify(&view, &domains, Endpoint::s3(None), now)
-            .await
+        let identified = self
+            .access
+            .identify(&view, &domains, Endpoint::s3(None), now);
+        identified.await?.in_version_4()
     }
 }
 

@@ -324,6 +324,7 @@ impl TokenService {
             }
             _ => error,
         })?;
+        let identified = identified.in_version_4()?;
         if identified.verified.as_ref().map(Verified::payload) != Some(hash) {
             return Err(ErrorCode::XAmzContentSHA256Mismatch.into());
         }

@@ -6,7 +6,7 @@ pub enum Error {
     /// `InvalidArgument`: two credentials, in whatever places.
     #[error("only one authentication mechanism is allowed")]
     SeveralCredentials,
-    /// `InvalidRequest`: signature version 2 in a header, or something unheard of.
+    /// `InvalidRequest`: something unheard of, or signature version 2 where it is not taken.
     #[error("the authorization mechanism is not supported, use AWS4-HMAC-SHA256")]
     UnsupportedMechanism,
     /// `AuthorizationHeaderMalformed`.

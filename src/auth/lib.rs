@@ -31,7 +31,7 @@ pub use policy::{
 pub use scraper::verify_scraper;
 pub use sealed::{Salt, open_document, open_once, seal_document, seal_once};
 pub use session::{Session, SessionKey};
-pub use sigv2::LinkClaim;
+pub use sigv2::ClaimV2;
 pub use sigv4::{
     ChunkSigner, Claim, Endpoint, FormClaim, PayloadHash, RequestView, Scope, SignedClaim, Signer,
     SigningKey, Verified, decoded, encoded,

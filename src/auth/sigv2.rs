@@ -1,8 +1,7 @@
-//! Links that are signed in version 2 (S3 Developer Guide, "Signing and authenticating REST
-//! requests", "Query string request authentication alternative").
+//! Signature version 2 (S3 Developer Guide, "Signing and authenticating REST requests").
 //!
-//! boto3 and `aws s3 presign` make no others for a server that they know by address, unless they
-//! are told to. Requests with a header of version 2 are not taken: no client makes them unasked.
+//! boto3 and `aws s3 presign` make no other links for a server that they know by address, unless they
+//! are told to; git-annex, libs3 and Perl's library sign their headers so.
 
 use std::borrow::Cow;
 
@@ -16,7 +15,9 @@ use types::Timestamp;
 
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
-use crate::sigv4::{RequestView, Verified, decoded, presigned_payload, token};
+use crate::sigv4::{
+    RequestView, SKEW_MS_MAX, Verified, decoded, one, parse_date, presigned_payload, token,
+};
 
 /// The parameters that are signed, sorted: what names the operation or changes an answer.
 const SIGNED: [&str; 34] = [
@@ -83,22 +84,49 @@ const UNSIGNED: [&str; 21] = [
 ];
 
 const TOKEN: &str = "x-amz-security-token";
+const DATE: &str = "x-amz-date";
 /// What the headers begin with that are signed, and may be in the query.
 const HOISTED: &str = "x-amz-";
 
-/// A link's signature, which nobody has checked yet.
+/// A signature, which nobody has checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LinkClaim {
+pub struct ClaimV2 {
     access_key: AccessKey,
     /// In Base64.
     signature: String,
-    /// In seconds since 1970, as it was written: it is signed so.
-    expires: String,
+    when: When,
     token: Option<String>,
 }
 
-impl LinkClaim {
-    pub(crate) fn read(view: &RequestView<'_>) -> Result<Self, Error> {
+/// When a signature holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum When {
+    /// A link's: until these seconds since 1970, as they were written and are signed.
+    Until(String),
+    /// A header's: about then.
+    About(Timestamp),
+}
+
+impl ClaimV2 {
+    /// Reads `key:signature`.
+    pub(crate) fn of_header(view: &RequestView<'_>, text: &str) -> Result<Self, Error> {
+        let malformed = || Error::HeaderMalformed("expected AWS <key>:<signature>");
+        let (key, signature) = text.trim().rsplit_once(':').ok_or_else(malformed)?;
+        // Only those of links count as headers: whoever moved one there would take it away, and the signature would hold.
+        let mut names = pairs(view.query)?.into_iter().map(|(name, _)| name);
+        if let Some(moved) = names.find(|name| name.starts_with(HOISTED)) {
+            return Err(Error::HeadersNotSigned(moved));
+        }
+        let date = one(view.headers, DATE)?.or(one(view.headers, "date")?);
+        Ok(Self {
+            access_key: AccessKey::parse(key).ok_or_else(malformed)?,
+            signature: signature.to_owned(),
+            when: When::About(date.and_then(instant).ok_or(Error::MissingDate)?),
+            token: token(view.headers, None)?,
+        })
+    }
+
+    pub(crate) fn of_link(view: &RequestView<'_>) -> Result<Self, Error> {
         const INCOMPLETE: Error = Error::QueryMalformed(
             "query-string authentication requires the Signature, Expires and AWSAccessKeyId \
              parameters",
@@ -122,7 +150,7 @@ impl LinkClaim {
                 .and_then(|key| AccessKey::parse(&key))
                 .ok_or(INCOMPLETE)?,
             signature: signature.ok_or(INCOMPLETE)?,
-            expires: expires.ok_or(INCOMPLETE)?,
+            when: When::Until(expires.ok_or(INCOMPLETE)?),
             token: token(view.headers, session)?,
         })
     }
@@ -139,23 +167,39 @@ impl LinkClaim {
         secret: &SecretKey,
         now: Timestamp,
     ) -> Result<Verified, Error> {
-        let expires = self
-            .expires
-            .parse::<u64>()
-            .map_err(|_| Error::QueryMalformed("Expires must be a number of seconds since 1970"))?;
-        if now.as_secs() > expires {
-            return Err(Error::Expired);
+        match &self.when {
+            When::Until(expires) => {
+                let wrong = Error::QueryMalformed("Expires must be a number of seconds since 1970");
+                if now.as_secs() > expires.parse::<u64>().map_err(|_| wrong)? {
+                    return Err(Error::Expired);
+                }
+            }
+            When::About(at) if now.as_millis().abs_diff(at.as_millis()) > SKEW_MS_MAX => {
+                return Err(Error::Skewed);
+            }
+            When::About(_) => {}
         }
         let headers = self.headers(view)?;
         let view = &RequestView {
             headers: &headers,
             ..*view
         };
-        if !holds(secret, &self.signed_text(view, bucket)?, &self.signature) {
+        let (text, query) = (self.signed_text(view, bucket)?, signed_query(view)?);
+        let is_signed = |end: &str| {
+            let text = [&text, end.as_bytes(), query.as_bytes()].concat();
+            holds(secret, &text, &self.signature)
+        };
+        // Some clients sign a bucket as a directory, whether or not they ask for it so.
+        let is_bucket = bucket.is_none() && view.path.rfind('/') == Some(0) && view.path != "/";
+        if !(is_signed("") || is_bucket && is_signed("/")) {
             return Err(Error::SignatureMismatch);
         }
         let payload = presigned_payload(view.headers, None)?;
-        Ok(Verified::unchunked(self.access_key.clone(), payload))
+        let verified = Verified::unchunked(self.access_key.clone(), payload);
+        Ok(match self.when {
+            When::Until(_) => verified,
+            When::About(at) => verified.at(at),
+        })
     }
 
     /// Those of the request, and those of its query.
@@ -178,8 +222,8 @@ impl LinkClaim {
         Ok(headers)
     }
 
-    /// The method, three headers of which `Expires` replaces the date, all `x-amz-*` headers, and
-    /// the path with the parameters that are signed.
+    /// The method, three headers of which a link's `Expires` replaces the date, all `x-amz-*` headers, and
+    /// the path.
     fn signed_text(&self, view: &RequestView<'_>, bucket: Option<&str>) -> Result<Vec<u8>, Error> {
         let header = |name: &str| view.headers.get(name).map_or(&b""[..], |v| v.as_bytes());
         let is_repeated = |name: &&str| view.headers.get_all(*name).iter().count() > 1;
@@ -194,7 +238,12 @@ impl LinkClaim {
             view.method.as_str().as_bytes(),
             header("content-md5"),
             header("content-type"),
-            self.expires.as_bytes(),
+            match &self.when {
+                When::Until(expires) => expires.as_bytes(),
+                // That is signed among its kind.
+                When::About(_) if view.headers.contains_key(DATE) => b"",
+                When::About(_) => header("date"),
+            },
         ] {
             text.extend_from_slice(line.trim_ascii());
             text.push(b'\n');
@@ -216,11 +265,6 @@ impl LinkClaim {
             text.extend_from_slice(bucket.as_bytes());
         }
         text.extend_from_slice(view.path.as_bytes());
-        if bucket.is_none() && view.path.rfind('/') == Some(0) && view.path != "/" {
-            // Clients sign a bucket as a directory, whether or not they ask for it so.
-            text.push(b'/');
-        }
-        text.extend_from_slice(signed_query(view)?.as_bytes());
         Ok(text)
     }
 }
@@ -255,6 +299,22 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
         }
     }
     Ok(out)
+}
+
+/// Reads `Tue, 27 Mar 2007 19:36:42 GMT`, or `+0000` at its end, or a time as version 4 writes it.
+fn instant(text: &str) -> Option<Timestamp> {
+    const MONTHS: [&str; 12] = [
+        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    ];
+    let words: Vec<&str> = text.split_ascii_whitespace().collect();
+    let [_, day, month, year, time, "GMT" | "UTC" | "+0000" | "-0000"] = words[..] else {
+        return parse_date(text);
+    };
+    let month = MONTHS.iter().position(|name| *name == month)? + 1;
+    parse_date(&format!(
+        "{year}{month:02}{day:0>2}T{}Z",
+        time.replace(':', "")
+    ))
 }
 
 /// The query's names and values, decoded.

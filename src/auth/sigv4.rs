@@ -18,12 +18,13 @@ pub use canonical::RequestView;
 pub use canonical::{decoded, encoded};
 pub use chunk::ChunkSigner;
 pub use claim::{Claim, SignedClaim};
-pub(crate) use claim::{presigned_payload, token};
+pub(crate) use claim::{one, presigned_payload, token};
 pub(crate) use date::parse as parse_date;
 pub use form::FormClaim;
 pub use payload::PayloadHash;
 pub use sign::Signer;
 pub use signing_key::{Scope, SigningKey};
+pub(crate) use verify::SKEW_MS_MAX;
 pub use verify::{Endpoint, Verified};
 
 /// The one algorithm.

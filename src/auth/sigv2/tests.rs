@@ -27,7 +27,7 @@ fn verify(
         headers: &map,
     };
     match Claim::read(&view)? {
-        Claim::Link(claim) => {
+        Claim::Version2(claim) => {
             let now = Timestamp::from_millis(secs * 1000);
             claim.verify(&view, bucket, &SecretKey::new(secret), now)
         }
@@ -144,6 +144,38 @@ fn nothing_is_added_to_a_link() {
         assert!(
             matches!(answer, Err(Error::QueryMalformed(_))),
             "{answer:?}"
+        );
+    }
+}
+
+#[test]
+fn the_header_in_the_example_of_aws_holds_for_a_quarter_of_an_hour() {
+    let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+    let signed = (
+        "authorization",
+        "AWS AKIAIOSFODNN7EXAMPLE:bWq2s1WEIj+Ydj0vQ697zp+IXMU=",
+    );
+    let date = ("date", "Tue, 27 Mar 2007 19:36:42 +0000");
+    let get = |query: &str, headers: &[(&str, &str)], later: u64| {
+        let (target, now) = (format!("/photos/puppy.jpg{query}"), 1_175_024_202 + later);
+        let verified = verify("GET", &target, headers, Some("johnsmith"), secret, now);
+        verified.map(|verified| verified.is_version_2())
+    };
+    assert_eq!(get("", &[signed, date], 900), Ok(true));
+    assert_eq!(get("", &[signed, date], 901), Err(Error::Skewed));
+    assert_eq!(get("", &[signed], 0), Err(Error::MissingDate));
+    let fresh = ("x-amz-date", "Tue, 27 Mar 2007 20:36:42 GMT");
+    assert_eq!(
+        get("", &[signed, date, fresh], 3600),
+        Err(Error::SignatureMismatch)
+    );
+    let moved = get("?x%2Damz-date=then", &[signed, date], 0);
+    assert_eq!(moved, Err(Error::HeadersNotSigned("x-amz-date".into())));
+    for added in ["?acl", "?versionId=1"] {
+        assert_eq!(
+            get(added, &[signed, date], 0),
+            Err(Error::SignatureMismatch),
+            "{added}"
         );
     }
 }

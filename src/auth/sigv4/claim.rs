@@ -1,11 +1,14 @@
 //! What a request claims about itself, before anything is believed.
 
+use std::collections::BTreeSet;
+
 use http::{HeaderMap, header};
+use sha2::{Digest, Sha256};
 use types::Timestamp;
 
 use crate::error::Error;
 use crate::key::AccessKey;
-use crate::sigv2::LinkClaim;
+use crate::sigv2::ClaimV2;
 use crate::sigv4::canonical::{RequestView, decoded};
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::Scope;
@@ -21,8 +24,8 @@ pub enum Claim {
     Anonymous,
     /// It carries a signature, which nobody has checked yet.
     Signed(Box<SignedClaim>),
-    /// It is a link signed in version 2, which nobody has checked yet.
-    Link(Box<LinkClaim>),
+    /// Likewise, in version 2.
+    Version2(Box<ClaimV2>),
 }
 
 /// A signature and everything it was made of.
@@ -43,7 +46,7 @@ pub struct SignedClaim {
 
 impl Claim {
     /// Reads the claim from headers or query. More than one is refused, as is anything that is
-    /// neither signature version 4 nor a link of version 2.
+    /// no signature of version 4 or 2.
     pub fn read(view: &RequestView<'_>) -> Result<Self, Error> {
         let mut headers = view.headers.get_all(header::AUTHORIZATION).iter();
         let authorization = headers.next();
@@ -55,7 +58,7 @@ impl Claim {
             (Some(_), true) => Err(Error::SeveralCredentials),
             (None, true) if query.version2 => match query.version4() {
                 true => Err(Error::SeveralCredentials),
-                false => LinkClaim::read(view).map(|c| Self::Link(Box::new(c))),
+                false => ClaimV2::of_link(view).map(|c| Self::Version2(Box::new(c))),
             },
             (None, true) => presigned(view, &query).map(|c| Self::Signed(Box::new(c))),
             (None, false) => Ok(Self::Anonymous),
@@ -63,7 +66,12 @@ impl Claim {
                 let text = value
                     .to_str()
                     .map_err(|_| Error::HeaderMalformed("it is not ASCII"))?;
-                signed(view, text).map(|c| Self::Signed(Box::new(c)))
+                match text.strip_prefix("AWS ") {
+                    Some(text) => {
+                        ClaimV2::of_header(view, text).map(|c| Self::Version2(Box::new(c)))
+                    }
+                    None => signed(view, text).map(|c| Self::Signed(Box::new(c))),
+                }
             }
         }
     }
@@ -75,7 +83,7 @@ impl Claim {
         match self {
             Self::Anonymous => None,
             Self::Signed(claim) => Some((&claim.access_key, claim.token.as_deref())),
-            Self::Link(claim) => Some(claim.credential()),
+            Self::Version2(claim) => Some(claim.credential()),
         }
     }
 }
@@ -128,7 +136,14 @@ fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
     let (date, at) = header_date(view.headers)?;
     let payload = match one(view.headers, "x-amz-content-sha256")? {
         Some(text) => PayloadHash::parse(text)?,
-        None => return Err(Error::MissingContentSha256),
+        None if signed_headers
+            .iter()
+            .any(|name| name == "x-amz-content-sha256") =>
+        {
+            return Err(Error::MissingContentSha256);
+        }
+        // As curl signs before 8.0, and MinIO takes it: for no body.
+        None => PayloadHash::Sha256(Sha256::digest([]).into()),
     };
     Ok(SignedClaim {
         access_key,
@@ -145,7 +160,9 @@ fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
 
 /// The token of a session, which a link may have in its query instead. Either is signed.
 pub(crate) fn token(headers: &HeaderMap, query: Option<String>) -> Result<Option<String>, Error> {
-    match (one(headers, "x-amz-security-token")?, query) {
+    // Some SDKs send a variable that is set to nothing.
+    let header = one(headers, "x-amz-security-token")?.filter(|token| !token.is_empty());
+    match (header, query.filter(|token| !token.is_empty())) {
         (Some(header), Some(query)) if header != query => Err(Error::SeveralCredentials),
         (Some(header), _) => Ok(Some(header.to_owned())),
         (None, query) => Ok(query),
@@ -163,7 +180,7 @@ fn header_date(headers: &HeaderMap) -> Result<(String, Timestamp), Error> {
 }
 
 /// The value of a field that may come once only.
-fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Error> {
+pub(crate) fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Error> {
     let mut values = headers.get_all(name).iter();
     let value = values.next().map(|value| value.to_str());
     if values.next().is_some() {
@@ -262,14 +279,16 @@ pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
     Some((access_key, scope))
 }
 
-/// `host;x-amz-date`: names of header fields in lower case.
+/// `host;x-amz-date`: names of header fields in lower case, each once. With repeats a short request that nobody has signed
+/// would make a text of hundreds of megabytes to hash.
 fn parse_names(text: &str) -> Option<Vec<String>> {
     let legal =
         |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&b);
     let names: Vec<String> = text.split(';').map(str::to_owned).collect();
+    let mut seen = BTreeSet::new();
     names
         .iter()
-        .all(|name| !name.is_empty() && name.bytes().all(legal))
+        .all(|name| !name.is_empty() && name.bytes().all(legal) && seen.insert(name))
         .then_some(names)
 }
 

@@ -324,7 +324,6 @@ fn claims_that_are_not_one_of_version_4_are_refused() {
             .insert("authorization", HeaderValue::from_str(value).unwrap());
         request.claim().map(|_| ())
     };
-    assert_eq!(with("AWS AKIA:sig"), Err(Error::UnsupportedMechanism));
     assert_eq!(with("Bearer x"), Err(Error::UnsupportedMechanism));
     assert_eq!(
         with("AWS4-ECDSA-P256-SHA256 x"),
@@ -339,6 +338,7 @@ fn claims_that_are_not_one_of_version_4_are_refused() {
         &text.replace("Credential=", "Credential=x=,Credential="),
         &text.replace("SignedHeaders=host", "SignedHeaders=Host"),
         &text.replace("SignedHeaders=host", "SignedHeaders=;host"),
+        &text.replace("SignedHeaders=host", "SignedHeaders=host;host"),
         &text.replace("SignedHeaders", "Headers"),
         &text.replace("20130524", "2013"),
     ] {
@@ -360,7 +360,7 @@ fn claims_that_are_not_one_of_version_4_are_refused() {
         hashless.claim().map(|_| ()),
         Err(Error::MissingContentSha256)
     );
-    assert_eq!(with("AWS a:b"), Err(Error::UnsupportedMechanism));
+    assert!(matches!(with("AWS nobody"), Err(Error::HeaderMalformed(_))));
     let nobody = sent("GET", "/abc/k", &[("host", "h")]);
     assert_eq!(Claim::read(&nobody.view()), Ok(Claim::Anonymous));
 }

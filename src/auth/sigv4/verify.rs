@@ -14,7 +14,7 @@ use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::{Scope, SigningKey};
 
 /// How far the clocks of client and server may be apart: fifteen minutes.
-const SKEW_MS_MAX: u64 = 900_000;
+pub(crate) const SKEW_MS_MAX: u64 = 900_000;
 
 /// Proof that a request was signed with a secret. Only the `verify` of a claim makes one.
 #[derive(Debug)]
@@ -34,6 +34,8 @@ enum Way {
     Query(Timestamp),
     /// A link in version 2, which does not say when it was made.
     Link,
+    /// A header in version 2, at this time.
+    Header2(Timestamp),
     /// A form: in version 4 if it says when it was made.
     Form(Option<Timestamp>),
 }
@@ -47,6 +49,17 @@ impl Verified {
             chunks: None,
             way: Way::Link,
         }
+    }
+
+    /// The same of a header in version 2.
+    pub(crate) fn at(self, at: Timestamp) -> Self {
+        let way = Way::Header2(at);
+        Self { way, ..self }
+    }
+
+    /// Whether it was a header or a link in version 2.
+    pub fn is_version_2(&self) -> bool {
+        matches!(self.way, Way::Header2(_) | Way::Link)
     }
 
     /// What the signature of a form's policy proves.
@@ -64,6 +77,7 @@ impl Verified {
             Way::Header(at) => (ALGORITHM, "REST-HEADER", Some(at)),
             Way::Query(at) => (ALGORITHM, "REST-QUERY-STRING", Some(at)),
             Way::Form(at) => (at.map_or("AWS", |_| ALGORITHM), "POST", at),
+            Way::Header2(at) => ("AWS", "REST-HEADER", Some(at)),
             Way::Link => ("AWS", "REST-QUERY-STRING", None),
         };
         context.set("s3:signatureversion", version);
@@ -158,14 +172,16 @@ impl SignedClaim {
     }
 
     /// `host` and every `x-amz-*` header must be signed, else somebody between client and server
-    /// could add one. `x-amz-content-sha256` is the last line of what is signed in any case.
+    /// could add one. `x-amz-content-sha256` is the last line of what is signed in any case, and `x-amz-cf-id`, which
+    /// CloudFront adds, means nothing here.
     fn check_headers(&self, view: &RequestView<'_>) -> Result<(), Error> {
         let signed = |name: &str| self.signed_headers.iter().any(|signed| signed == name);
         let mut missing: Vec<&str> = view
             .headers
             .keys()
             .map(|name| name.as_str())
-            .filter(|name| name.starts_with("x-amz-") && *name != "x-amz-content-sha256")
+            .filter(|name| name.starts_with("x-amz-"))
+            .filter(|name| !matches!(*name, "x-amz-content-sha256" | "x-amz-cf-id"))
             .filter(|name| !signed(name))
             .collect();
         if !signed("host") {
