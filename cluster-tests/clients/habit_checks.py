@@ -4,15 +4,17 @@ import base64
 import contextlib
 import hashlib
 import http.client
+import io
 import os
 import signal
 import time
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 
-from botocore.auth import S3SigV4QueryAuth
+from botocore.auth import HmacV1Auth, S3SigV4QueryAuth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from edge_checks import Answer, head, wire
 from harness import MIB, PASSWORD, REGION, USER, Server, body, check, equal, refused, sha256, sign, soon
 
 
@@ -172,3 +174,94 @@ def browsers_are_answered_for_the_origins_that_are_allowed():
             equal(told(server.signed("GET", path, headers={"Origin": other})), (200, to_other, None), "another's GET")
             equal(told(server.plain("POST", "/?Action=AssumeRole", None, {"Origin": page}))[1], to_page, "the door of sessions")
             equal(server.signed("GET", path)[1]["vary"], "Origin", "what caches are told")
+
+
+@check
+def no_operation_of_the_sdk_is_taken_for_one_on_the_whole(server):
+    """Those on annotations replaced and deleted their object. A later pin of the SDK has the next ones tried."""
+    s3 = server.client()
+    full, bare, model = server.bucket(s3), server.bucket(s3), s3.meta.service_model
+    s3.put_object(Bucket=full, Key="k", Body=b"precious")
+    named = {name: model.operation_model(name).http for name in model.operation_names}
+    named |= {f"{method} {path}": {"method": method, "requestUri": f"{path}?novel"} for method in ("PUT", "DELETE") for path in ("/{Bucket}", "/{Bucket}/{Key+}")}
+    for name, how in named.items():
+        path, _, query = how["requestUri"].partition("?")
+        if query and not query.startswith("list-type"):
+            path = path.replace("{Bucket}/{Key+}", f"{full}/k").replace("{Bucket}", bare)
+            text = server.signed(how["method"], path, query=query)[2]
+            equal([word for word in (b"precious", b"<ListBucketResult", b"AlreadyOwned") if word in text], [], f"the answer to {name}")
+            equal((server.signed("GET", f"/{full}/k")[2], server.signed("HEAD", f"/{bare}")[0]), (b"precious", 200), f"after {name}")
+
+
+@check
+def an_upload_without_a_length_empties_nothing(server):
+    s3 = server.client()
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    s3.put_object(Body=b"precious", **at)
+    for query in ("", f"partNumber=1&uploadId={s3.create_multipart_upload(**at)['UploadId']}"):
+        with wire(server) as connection:
+            connection.sendall(head(server, "PUT", f"/{at['Bucket']}/k", query=query, content="UNSIGNED-PAYLOAD") + b"\r\n")
+            equal(Answer(connection).code, "MissingContentLength", query)
+    equal(s3.get_object(**at)["Body"].read(), b"precious")
+
+
+@check
+def a_bucket_is_made_with_its_tags_and_any_canned_acl(server):
+    """Terraform sends tags so."""
+    s3, tags = server.client(), [{"Key": "team", "Value": "stones"}]
+    s3.create_bucket(Bucket="made-with-tags", ACL="public-read", CreateBucketConfiguration={"Tags": tags})
+    equal(s3.get_bucket_tagging(Bucket="made-with-tags")["TagSet"], tags, "its tags")
+    equal(server.plain("GET", "/made-with-tags")[0], 403, "policies alone make it public")
+    refused("InvalidTag", s3.create_bucket, Bucket="made-with-twins", CreateBucketConfiguration={"Tags": tags * 2})
+    refused("404", s3.head_bucket, Bucket="made-with-twins")
+    s3.delete_bucket(Bucket="made-with-tags")
+
+
+@check
+def stored_headers_come_back_as_they_were_sent_or_are_refused(server):
+    s3 = server.client()
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    s3.put_object(ContentEncoding="deflate, gzip", **at)
+    refused("MetadataTooLarge", s3.put_object, ContentDisposition="x" * 9000, **at)
+    equal(s3.head_object(**at)["ContentEncoding"], "deflate, gzip")
+
+
+@check
+def what_minio_s_libraries_and_old_sdks_send_is_taken(server):
+    s3 = server.client()
+    bucket = server.bucket(s3)
+    path, repeated = f"/{bucket}/k", {"x-amz-acl": "public-read", "x-amz-server-side-encryption": "AES256", "x-amz-security-token": ""}
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="k", ServerSideEncryption="AES256")["UploadId"]
+    etag = server.signed("PUT", path, b"part", repeated, f"partNumber=1&uploadId={upload}")[1]["etag"]
+    parts = f"<CompletedMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompletedMultipartUpload>"
+    versions = "<VersioningConfiguration><Status>Enabled</Status><MFADelete>Disabled</MFADelete></VersioningConfiguration>"
+    for method, to, document, query in [("POST", path, parts, f"uploadId={upload}"), ("PUT", path, "<Tagging/>", "tagging"), ("PUT", f"/{bucket}", versions, "versioning")]:
+        equal(server.signed(method, to, document.encode(), query=query)[0], 200, query)
+    through_cloudfront = {**sign("GET", server.address, path, "", {}, b""), "x-amz-cf-id": "added"}
+    equal(server.plain("GET", path, headers=through_cloudfront)[2], b"part")
+    equal([server.signed("HEAD", to)[1]["x-minio-error-code"] for to in (f"/{bucket}/none", "/no-such-bucket/k")], ["NoSuchKey", "NoSuchBucket"])
+
+
+@check
+def a_request_without_the_hash_of_its_body_is_signed_for_none(server):
+    """So curl signs before 8.0."""
+    path = f"/{server.bucket()}/k"
+    for payload, status in [(b"", 200), (b"added", 400)]:
+        request = AWSRequest("PUT", server.endpoint + path)
+        SigV4Auth(Credentials(USER, PASSWORD), "s3", REGION).add_auth(request)
+        equal(server.plain("PUT", path, payload, dict(request.headers))[0], status, f"with {payload}")
+
+
+@check
+def headers_that_are_signed_in_version_2_are_taken_by_s3_alone(server):
+    s3 = server.client(signature_version="s3")
+    at, data = {"Bucket": server.bucket(s3), "Key": "a b/ü+"}, body("version 2", 9 * MIB)
+    s3.upload_fileobj(io.BytesIO(data), **at, ExtraArgs={"Metadata": {"who": "me"}, "ContentType": "text/plain"})
+    equal(s3.get_object(**at)["Body"].read() == data, True, "the bytes")
+    equal([item["Key"] for item in s3.list_objects(Bucket=at["Bucket"], Prefix="a")["Contents"]], [at["Key"]], "the list")
+    s3.delete_objects(Bucket=at["Bucket"], Delete={"Objects": [{"Key": at["Key"]}]})
+    s3.delete_bucket(Bucket=at["Bucket"])
+    refused("SignatureDoesNotMatch", server.client(secret="another", signature_version="s3").list_buckets)
+    request = AWSRequest("GET", f"{server.endpoint}/minio/admin/v3/info")
+    HmacV1Auth(Credentials(USER, PASSWORD)).add_auth(request)
+    equal(b"use AWS4-HMAC-SHA256" in server.plain("GET", "/minio/admin/v3/info", headers=dict(request.headers))[2], True, "the admin API")

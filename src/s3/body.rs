@@ -7,6 +7,7 @@ use std::time::Duration;
 use access::of_auth;
 use auth::{ChunkSigner, PayloadHash, Verified};
 use bytes::Bytes;
+use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -83,6 +84,33 @@ struct SignedChunk {
     signature: [u8; 32],
 }
 
+/// What proves a body.
+pub(crate) struct Proof {
+    payload: PayloadHash,
+    signer: Option<ChunkSigner>,
+}
+
+impl Proof {
+    /// Of a form, whose fields tell.
+    pub(crate) const NONE: Self = Self {
+        payload: PayloadHash::Absent,
+        signer: None,
+    };
+
+    /// What a signature covers. Who has none frames and hashes a body all the same.
+    pub(crate) fn of(
+        verified: Option<&mut Verified>,
+        headers: &HeaderMap,
+    ) -> Result<Self, S3Error> {
+        let payload = match &verified {
+            Some(verified) => verified.payload(),
+            None => PayloadHash::of_anonymous(headers).map_err(|error| of_auth(&error))?,
+        };
+        let signer = verified.and_then(Verified::take_chunk_signer);
+        Ok(Self { payload, signer })
+    }
+}
+
 /// The decoded body of one request.
 pub(crate) struct RequestBody {
     incoming: Incoming,
@@ -99,6 +127,7 @@ pub(crate) struct RequestBody {
     /// What the version keeps; handed over when everything was verified.
     pub(crate) properties: Properties,
     size: u64,
+    is_size_said: bool,
     withheld: bool,
 }
 
@@ -107,16 +136,13 @@ impl RequestBody {
     pub(crate) fn new(
         incoming: Incoming,
         headers: &BodyHeaders,
-        verified: Option<&mut Verified>,
+        Proof { payload, signer }: Proof,
         arrival: Arrival,
         properties: Properties,
     ) -> Result<Self, S3Error> {
         let missing = || S3Error::from(ErrorCode::MissingContentLength);
         // Without a length and without a body there is nothing to wait for.
         let none = || incoming.is_end_stream().then_some(0);
-        let payload = verified
-            .as_ref()
-            .map_or(PayloadHash::Absent, |verified| verified.payload());
         let framing = match payload {
             PayloadHash::StreamingSigned => Some(Framing::Signed),
             PayloadHash::StreamingSignedTrailer => Some(Framing::SignedTrailer),
@@ -141,7 +167,6 @@ impl RequestBody {
                     Some(BodyChecksum::Trailer(algorithm)) => Some(algorithm),
                     _ => None,
                 };
-                let signer = verified.and_then(Verified::take_chunk_signer);
                 let chunk = signer.map(|signer| {
                     Box::new(SignedChunk {
                         signer,
@@ -173,6 +198,7 @@ impl RequestBody {
             trailers: Trailers::default(),
             properties,
             size,
+            is_size_said: framing.is_some() || headers.content_length.is_some(),
             withheld: headers.withheld,
         })
     }
@@ -196,6 +222,14 @@ impl RequestBody {
     /// The bytes that will come, decoded.
     pub(crate) fn size(&self) -> u64 {
         self.size
+    }
+
+    /// Fails if its size was not said. To HTTP there is no body then, and an object would be emptied.
+    pub(crate) fn check_size_said(&self) -> Result<(), S3Error> {
+        match self.is_size_said {
+            true => Ok(()),
+            false => Err(ErrorCode::MissingContentLength.into()),
+        }
     }
 
     /// Whether the client said what its MD5 is.

@@ -1,11 +1,12 @@
 //! Buckets: intent, kept by the ledger.
 
+use auth::{Action, Resource};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use ledger::{Command, Versioning};
 use s3wire::{
-    BucketEncryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket, OnBucket,
-    S3Error, TagSet, Tagged,
+    BucketEncryption, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket, NewBucket,
+    OnBucket, S3Error, TagSet, Tagged,
 };
 use store::Properties;
 use types::{BucketName, Timestamp};
@@ -41,22 +42,29 @@ pub(crate) fn list(door: &Door, op: &ListBuckets, call: &Call) -> Result<Answer,
 }
 
 pub(crate) async fn create(door: &Door, op: OnBucket, call: Call) -> Result<Answer, S3Error> {
-    let now = call.now;
-    let document = call.body(Properties::default())?.document().await?;
-    let region = s3wire::parse_create_bucket(&document)?;
+    let (call, body) = call.split(Properties::default())?;
+    let NewBucket { region, tags } = s3wire::parse_create_bucket(&body.document().await?)?;
     if region.is_some_and(|region| !door.has_region(&region)) {
         return Err(ErrorCode::IllegalLocationConstraintException.into());
+    }
+    if !tags.is_empty() {
+        let bucket = Resource::Bucket(op.bucket.clone());
+        call.asker
+            .may(&call.state, Action::PutBucketTagging, bucket)?;
     }
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
     let command = Command::CreateBucket {
         name,
-        created_ms: now.as_millis(),
+        created_ms: call.now.as_millis(),
     };
     door.ledger
         .propose(command)
         .await
         .map_err(|error| of_ledger(&error))?;
+    if !tags.is_empty() {
+        set_tags(door, &op, tags.pairs().to_vec()).await?;
+    }
     Ok(Answer::empty(StatusCode::OK).with(LOCATION, &location))
 }
 

@@ -23,7 +23,7 @@ use tracing::Instrument;
 use types::{BucketId, BucketName, Timestamp, VersionId};
 
 use crate::answer::{Answer, AnswerBody};
-use crate::body::{Arrival, Crowded, RequestBody};
+use crate::body::{Arrival, Crowded, Proof, RequestBody};
 use crate::late::in_time;
 use crate::policy::{self, Granted, Version};
 use crate::quota::Quotas;
@@ -90,8 +90,7 @@ pub(crate) struct Call {
     pub(crate) keys: CustomerKeys,
     /// Which key of the server's a new one is to have.
     pub(crate) encryption: Option<Encryption>,
-    verified: Option<Verified>,
-    incoming: Option<Incoming>,
+    incoming: Option<(Incoming, Result<Proof, S3Error>)>,
     arrival: Arrival,
     /// What an object is to be tagged with, if that is all that the request is about.
     pub(crate) tags: Option<TagSet>,
@@ -105,11 +104,11 @@ impl Call {
 
     /// The request's body, and a call that goes on without it.
     pub(crate) fn split(mut self, properties: Properties) -> Result<(Self, RequestBody), S3Error> {
-        let incoming = self.incoming.take().ok_or(ErrorCode::InternalError)?;
+        let (incoming, proof) = self.incoming.take().ok_or(ErrorCode::InternalError)?;
         let body = RequestBody::new(
             incoming,
             &self.body,
-            self.verified.as_mut(),
+            proof?,
             self.arrival.clone(),
             properties,
         )?;
@@ -333,8 +332,8 @@ impl Door {
         // Policies may ask for them: they are read first, and what is wrong with them is told last.
         let mut tags = None;
         if let Some(incoming) = incoming.take_if(|_| matches!(op, Op::PutObjectTagging(_))) {
-            let verified = identified.verified.as_mut();
-            let read = tagging::read(incoming, &request.body, verified, arrival.clone());
+            let proof = Proof::of(identified.verified.as_mut(), &head.headers);
+            let read = tagging::read(incoming, &request.body, proof, arrival.clone());
             tags = Some(read.await);
         }
         let asker = self.access.asker(&identified, || {
@@ -344,9 +343,7 @@ impl Door {
         });
         let asker = Arc::new(asker);
         served.asker = Some(Arc::clone(&asker));
-        let Identified {
-            verified, state, ..
-        } = identified;
+        let state = identified.state;
         let granted = policy::permit(self, &asker, &state, op, action).await?;
         if let Some(feature) = request.unsupported {
             return Err(feature.refusal());
@@ -356,6 +353,7 @@ impl Door {
                 "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
             ));
         }
+        let proof = Proof::of(identified.verified.as_mut(), &head.headers);
         let call = Call {
             granted,
             asker,
@@ -364,8 +362,7 @@ impl Door {
             body: request.body,
             keys: request.keys,
             encryption: request.encryption,
-            verified,
-            incoming,
+            incoming: incoming.zip(Some(proof)),
             arrival: arrival.clone(),
             tags: tags.transpose()?,
         };
@@ -454,9 +451,11 @@ impl Door {
     /// Renders an error.
     fn refuse(&self, error: &S3Error, head: &Parts, request_id: &str) -> Answer {
         let status = error.code.status();
-        let bodyless = head.method == Method::HEAD || status == StatusCode::NOT_MODIFIED;
-        let mut answer = if bodyless {
+        let mut answer = if status == StatusCode::NOT_MODIFIED {
             Answer::empty(status)
+        } else if head.method == Method::HEAD {
+            // By this MinIO's libraries tell a missing bucket from a missing key.
+            Answer::empty(status).with_named("x-minio-error-code", error.code.as_str())
         } else {
             let document = error.to_xml(head.uri.path(), request_id, &self.owner.id);
             Answer::xml(status, document)

@@ -17,7 +17,7 @@ use tokio::sync::SemaphorePermit;
 use types::{BucketName, Etag};
 
 use crate::answer::Answer;
-use crate::body::{Arrival, RequestBody};
+use crate::body::{Arrival, Proof, RequestBody};
 use crate::door::{Door, now, url_of};
 use crate::object;
 
@@ -33,7 +33,13 @@ pub(crate) async fn post(
     (incoming, arrival): (Incoming, &Arrival),
     served: &mut Served,
 ) -> Result<Answer, S3Error> {
-    let mut body = RequestBody::new(incoming, sent, None, arrival.clone(), Properties::default())?;
+    let mut body = RequestBody::new(
+        incoming,
+        sent,
+        Proof::NONE,
+        arrival.clone(),
+        Properties::default(),
+    )?;
     let mut ahead = BytesMut::new();
     let form = loop {
         if let Some(form) = Form::parse(&head.headers, &ahead)? {
@@ -125,15 +131,18 @@ fn success(put: Answer, form: &Form, bucket: &BucketName, etag: Etag, location: 
     let redirect = form
         .field("success_action_redirect")
         .or(form.field("redirect"));
-    if let Some(to) = redirect
-        .and_then(|to| Uri::try_from(to).ok())
+    let redirect = redirect.unwrap_or_default();
+    if let Some(to) = Uri::try_from(redirect)
+        .ok()
         .filter(|to| to.scheme().is_some())
     {
+        let fragment = redirect.find('#').and_then(|at| redirect.get(at..));
         let mark = if to.query().is_some() { '&' } else { '?' };
         let to = format!(
-            "{to}{mark}bucket={bucket}&key={}&etag={}",
+            "{to}{mark}bucket={bucket}&key={}&etag={}{}",
             encoded(key),
-            encoded(&etag)
+            encoded(&etag),
+            fragment.unwrap_or_default()
         );
         return Answer::empty(StatusCode::SEE_OTHER)
             .with(LOCATION, &to)

@@ -172,6 +172,7 @@ pub(crate) async fn upload_part(
     let at = (bucket, &op.key);
     let mut lock = lock_of(door, at, &call, &upload).await?;
     let mut body = call.body(Properties::default())?;
+    body.check_size_said()?;
     if let Some(wanted) = wanted(&upload) {
         body.sum_by(wanted.algorithm);
     }

@@ -89,6 +89,7 @@ pub(crate) fn properties(new: NewObject) -> Properties {
 pub(crate) async fn put(door: &Door, op: PutObject, call: Call) -> Result<Answer, S3Error> {
     call.bucket(&op.bucket)?;
     let (call, body) = call.split(Properties::default())?;
+    body.check_size_said()?;
     Ok(write(door, op, &call, body).await?.0)
 }
 

@@ -1,6 +1,5 @@
 //! Tags of objects.
 
-use auth::Verified;
 use http::StatusCode;
 use hyper::body::Incoming;
 use s3wire::{BodyHeaders, ErrorCode, OnVersion, S3Error, TagSet, Tagged};
@@ -8,7 +7,7 @@ use store::Properties;
 use types::VersionId;
 
 use crate::answer::Answer;
-use crate::body::{Arrival, RequestBody};
+use crate::body::{Arrival, Proof, RequestBody};
 use crate::door::{Call, Door};
 use crate::error::of_store;
 use crate::object::{find, of_marker, with_version};
@@ -29,10 +28,10 @@ pub(crate) async fn get(door: &Door, op: &OnVersion, call: &Call) -> Result<Answ
 pub(crate) async fn read(
     incoming: Incoming,
     headers: &BodyHeaders,
-    verified: Option<&mut Verified>,
+    proof: Result<Proof, S3Error>,
     arrival: Arrival,
 ) -> Result<TagSet, S3Error> {
-    let body = RequestBody::new(incoming, headers, verified, arrival, Properties::default())?;
+    let body = RequestBody::new(incoming, headers, proof?, arrival, Properties::default())?;
     if body.size() > TAGS_LEN_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }

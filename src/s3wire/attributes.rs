@@ -49,9 +49,11 @@ impl ObjectHeaders {
     /// The most bytes of user metadata, names and values together
     /// (S3 User Guide, "Working with object metadata").
     pub const USER_METADATA_MAX: usize = 2048;
+    /// The most bytes of the other values together. It is all that S3 takes of a head, and clients may read no longer one.
+    const NAMED_MAX: usize = 8192;
 
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
-        Ok(Self {
+        let kept = Self {
             content_type: filled(headers, "content-type")?,
             content_encoding: filled(headers, "content-encoding")?
                 .and_then(|text| without_aws_chunked(&text)),
@@ -61,7 +63,18 @@ impl ObjectHeaders {
             cache_control: filled(headers, "cache-control")?,
             expires: filled(headers, "expires")?,
             user_metadata: user_metadata(headers)?,
-        })
+        };
+        let named = [
+            &kept.content_type,
+            &kept.content_encoding,
+            &kept.content_disposition,
+            &kept.content_language,
+            &kept.cache_control,
+            &kept.expires,
+        ];
+        let size = named.into_iter().flatten().map(String::len).sum();
+        check_size(size, Self::NAMED_MAX)?;
+        Ok(kept)
     }
 }
 
@@ -69,10 +82,10 @@ impl ObjectHeaders {
 fn without_aws_chunked(text: &str) -> Option<String> {
     let codings: Vec<&str> = text
         .split(',')
-        .map(str::trim)
-        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked"))
+        .filter(|coding| !coding.trim().is_empty())
+        .filter(|coding| !coding.trim().eq_ignore_ascii_case("aws-chunked"))
         .collect();
-    (!codings.is_empty()).then(|| codings.join(","))
+    (!codings.is_empty()).then(|| codings.join(",").trim().to_owned())
 }
 
 fn user_metadata(headers: &HeaderMap) -> Result<Vec<(String, String)>, S3Error> {
@@ -86,16 +99,18 @@ fn user_metadata(headers: &HeaderMap) -> Result<Vec<(String, String)>, S3Error> 
         size += short.len() + value.len();
         metadata.push((short.to_owned(), value));
     }
-    if size > ObjectHeaders::USER_METADATA_MAX {
-        return Err(S3Error::from(ErrorCode::MetadataTooLarge)
-            .with("Size", size.to_string())
-            .with(
-                "MaxSizeAllowed",
-                ObjectHeaders::USER_METADATA_MAX.to_string(),
-            ));
-    }
+    check_size(size, ObjectHeaders::USER_METADATA_MAX)?;
     metadata.sort();
     Ok(metadata)
+}
+
+fn check_size(size: usize, max: usize) -> Result<(), S3Error> {
+    if size <= max {
+        return Ok(());
+    }
+    Err(S3Error::from(ErrorCode::MetadataTooLarge)
+        .with("Size", size.to_string())
+        .with("MaxSizeAllowed", max.to_string()))
 }
 
 /// Everything that PUT, copy and the start of a multipart upload say about the new object.

@@ -81,8 +81,11 @@ impl Encryption {
                 Err(S3Error::argument(name, &value, text))
             });
         };
-        // The Go library of MinIO says it again at the end of an upload, whose begin has decided.
-        if matches!(op, Op::CompleteMultipartUpload(_)) {
+        // MinIO's libraries say it again in the course of an upload, whose begin has decided.
+        if matches!(
+            op,
+            Op::UploadPart(_) | Op::UploadPartCopy(_) | Op::CompleteMultipartUpload(_)
+        ) {
             return Ok(None);
         }
         let makes = matches!(
@@ -270,10 +273,9 @@ mod tests {
             assert_eq!(put(wrong), Err(ErrorCode::InvalidArgument), "{wrong:?}");
         }
         assert_eq!(read(&Method::POST, "/abc/k?uploadId=u", &all), Ok(None));
-        for (method, target) in [
-            (Method::GET, "/abc/k"),
-            (Method::PUT, "/abc/k?partNumber=1&uploadId=u"),
-        ] {
+        let part = read(&Method::PUT, "/abc/k?partNumber=1&uploadId=u", &all);
+        assert_eq!(part, Ok(None));
+        for (method, target) in [(Method::GET, "/abc/k"), (Method::PUT, "/abc/k?tagging")] {
             let refused = read(&method, target, &[("", "AES256")]);
             assert_eq!(
                 refused,

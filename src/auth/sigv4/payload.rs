@@ -1,7 +1,9 @@
 //! What a request says of its body.
 
+use http::HeaderMap;
+
 use crate::error::Error;
-use crate::sigv4::hex;
+use crate::sigv4::{hex, presigned_payload};
 
 /// `x-amz-content-sha256`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,11 @@ impl PayloadHash {
                 .map(Self::Sha256)
                 .ok_or(Error::InvalidContentSha256),
         }
+    }
+
+    /// What a request without a signature says, which cannot be that its chunks have some.
+    pub fn of_anonymous(headers: &HeaderMap) -> Result<Self, Error> {
+        presigned_payload(headers, None)
     }
 
     /// The header's value, and the last line of a canonical request.

@@ -96,6 +96,8 @@ impl<'a> Condition<'a> {
 }
 
 fn read(policy: &str) -> Option<(Timestamp, Vec<Value>)> {
+    // Encoders for mail, and Ruby's, break their lines.
+    let policy: String = policy.split_ascii_whitespace().collect();
     let policy: Value = serde_json::from_slice(&BASE64_STANDARD.decode(policy).ok()?).ok()?;
     let expiration = parse_iso8601(policy.get("expiration")?.as_str()?)?;
     Some((expiration, policy.get("conditions")?.as_array()?.clone()))

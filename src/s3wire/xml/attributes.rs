@@ -53,7 +53,8 @@ fn write_parts(document: &mut Document, request: &GetObjectAttributes, parts: &[
     let after = |part: &&ListedPart| part.number > request.part_number_marker;
     let page: Vec<&ListedPart> = parts.iter().filter(after).take(page_max).collect();
     let last = page.last().map_or(request.part_number_marker, |p| p.number);
-    let truncated = parts.iter().any(|part| part.number > last);
+    // Whoever asks for none would ask for ever.
+    let truncated = page_max > 0 && parts.iter().any(|part| part.number > last);
     document.within("ObjectParts", |d| {
         d.shown("PartsCount", parts.len());
         d.shown("PartNumberMarker", request.part_number_marker);

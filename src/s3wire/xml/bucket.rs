@@ -4,9 +4,11 @@ use types::Timestamp;
 
 use crate::error::{ErrorCode, S3Error};
 use crate::op::ListBuckets;
+use crate::tags::{TagSet, Tagged};
 use crate::token::continuation_token;
 use crate::xml::Owner;
 use crate::xml::read::Element;
+use crate::xml::tagging;
 use crate::xml::write::Document;
 
 /// Configurations of buckets are short.
@@ -54,18 +56,25 @@ pub fn location_constraint(region: &str) -> String {
     document.finish()
 }
 
-/// Reads the body of `CreateBucket`: the region it asks for, if any. Whether that is this
-/// server's is for the caller to say. An empty body is none.
-pub fn parse_create_bucket(body: &[u8]) -> Result<Option<String>, S3Error> {
+/// What the body of `CreateBucket` asks for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NewBucket {
+    /// A region. Whether that is this server's is for the caller to say.
+    pub region: Option<String>,
+    /// Its first tags.
+    pub tags: TagSet,
+}
+
+/// Reads the body of `CreateBucket`. An empty one asks for nothing.
+pub fn parse_create_bucket(body: &[u8]) -> Result<NewBucket, S3Error> {
     if body.trim_ascii().is_empty() {
-        return Ok(None);
+        return Ok(NewBucket::default());
     }
-    let root = Element::parse(body, "CreateBucketConfiguration", BODY_MAX)?;
+    let root = Element::parse(body, "CreateBucketConfiguration", tagging::BODY_MAX)?;
     root.only(&["LocationConstraint", "Location", "Bucket", "Tags"])?;
     for (element, what) in [
         ("Location", "A bucket in a zone"),
         ("Bucket", "A directory bucket"),
-        ("Tags", "Tagging of a bucket while it is made"),
     ] {
         if root.child(element)?.is_some() {
             return Err(S3Error::not_implemented(what));
@@ -73,7 +82,12 @@ pub fn parse_create_bucket(body: &[u8]) -> Result<Option<String>, S3Error> {
     }
     let constraint = root.child("LocationConstraint")?;
     let region = constraint.map(Element::trimmed).transpose()?;
-    Ok(region.filter(|text| !text.is_empty()).map(str::to_owned))
+    let tags = root.child("Tags")?;
+    let tags = tags.map(|tags| tagging::tags_in(tags, Tagged::Bucket));
+    Ok(NewBucket {
+        region: region.filter(|text| !text.is_empty()).map(str::to_owned),
+        tags: tags.transpose()?.unwrap_or_default(),
+    })
 }
 
 /// Whether a bucket keeps versions, once that was said.
@@ -107,9 +121,16 @@ pub fn policy_status(public: bool) -> String {
 /// implemented, since ignoring them would keep or lose versions against the operator's will.
 pub fn parse_versioning(body: &[u8]) -> Result<Versioning, S3Error> {
     let root = Element::parse(body, "VersioningConfiguration", BODY_MAX)?;
-    root.only(&["Status", "MfaDelete", "ExcludedPrefixes", "ExcludeFolders"])?;
-    let mfa = root.child("MfaDelete")?.map(Element::trimmed).transpose()?;
-    match mfa {
+    root.only(&[
+        "Status",
+        "MfaDelete",
+        "MFADelete",
+        "ExcludedPrefixes",
+        "ExcludeFolders",
+    ])?;
+    // The second is how MinIO's libraries write it.
+    let mfa = root.child("MfaDelete")?.or(root.child("MFADelete")?);
+    match mfa.map(Element::trimmed).transpose()? {
         None | Some("Disabled") => {}
         Some("Enabled") => return Err(S3Error::not_implemented("MFA delete")),
         Some(_) => return Err(ErrorCode::MalformedXML.into()),
@@ -141,8 +162,8 @@ mod tests {
         assert_eq!(create("<X/>"), Err(ErrorCode::MalformedXML));
         let other = "<CreateBucketConfiguration><X/></CreateBucketConfiguration>";
         assert_eq!(create(other), Err(ErrorCode::MalformedXML));
-        let tags = "<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>";
-        assert_eq!(create(tags), Err(ErrorCode::NotImplemented));
+        let zone = "<CreateBucketConfiguration><Location/></CreateBucketConfiguration>";
+        assert_eq!(create(zone), Err(ErrorCode::NotImplemented));
         let table = [
             ("", ErrorCode::IllegalVersioningConfigurationException),
             ("<Status>On</Status>", ErrorCode::MalformedXML),
@@ -176,9 +197,9 @@ mod tests {
         assert!(none.ends_with("doc/2006-03-01/\"></VersioningConfiguration>"));
         let body = "<CreateBucketConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
                     <LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";
-        let region = parse_create_bucket(body.as_bytes());
-        assert_eq!(region, Ok(Some("eu-west-1".to_owned())));
-        assert_eq!(parse_create_bucket(b" "), Ok(None));
+        let region = parse_create_bucket(body.as_bytes()).unwrap().region;
+        assert_eq!(region.as_deref(), Some("eu-west-1"));
+        assert_eq!(parse_create_bucket(b" "), Ok(NewBucket::default()));
         assert!(location_constraint("eu-west-1").contains("\">eu-west-1</LocationConstraint>"));
         assert!(location_constraint("us-east-1").contains("\"></LocationConstraint>"));
     }

@@ -43,7 +43,13 @@ pub fn parse_complete(body: &[u8]) -> Result<Vec<CompletedPart>, S3Error> {
     if body.trim_ascii().is_empty() {
         return Err(S3Error::request("You must specify at least one part"));
     }
-    let root = Element::parse(body, "CompleteMultipartUpload", BODY_MAX)?;
+    // Early releases of the SDK for JavaScript, and others, name it by its type or its field.
+    let roots = [
+        "CompleteMultipartUpload",
+        "CompletedMultipartUpload",
+        "MultipartUpload",
+    ];
+    let root = Element::parse_any(body, &roots, BODY_MAX)?;
     root.only(&["Part"])?;
     let count = u32::try_from(root.children.len()).unwrap_or(u32::MAX);
     if count == 0 || count > PARTS_MAX {

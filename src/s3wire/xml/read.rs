@@ -26,6 +26,11 @@ impl Element {
     /// that is not one of XML's five, and anything cut off or left over is `MalformedXML`; nothing
     /// at all is `MissingRequestBodyError`, more than `len_max` bytes `MaxMessageLengthExceeded`.
     pub fn parse(body: &[u8], root: &str, len_max: usize) -> Result<Self, S3Error> {
+        Self::parse_any(body, &[root], len_max)
+    }
+
+    /// The same, if its root has any of these names.
+    pub(super) fn parse_any(body: &[u8], roots: &[&str], len_max: usize) -> Result<Self, S3Error> {
         if body.len() > len_max {
             return Err(ErrorCode::MaxMessageLengthExceeded.into());
         }
@@ -33,7 +38,7 @@ impl Element {
             return Err(ErrorCode::MissingRequestBodyError.into());
         }
         let document = document(body).ok_or(ErrorCode::MalformedXML)?;
-        if document.name == root {
+        if roots.contains(&document.name.as_str()) {
             Ok(document)
         } else {
             Err(ErrorCode::MalformedXML.into())

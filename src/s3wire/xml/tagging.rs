@@ -6,7 +6,7 @@ use crate::xml::read::Element;
 use crate::xml::write::Document;
 
 /// Fifty tags of the longest kind, every character a reference, fit.
-const BODY_MAX: usize = 256 << 10;
+pub(super) const BODY_MAX: usize = 256 << 10;
 
 /// The answer to `GetObjectTagging` and `GetBucketTagging`.
 pub fn tagging(tags: &TagSet) -> String {
@@ -26,7 +26,13 @@ pub fn tagging(tags: &TagSet) -> String {
 pub fn parse_tagging(body: &[u8], of: Tagged) -> Result<TagSet, S3Error> {
     let root = Element::parse(body, "Tagging", BODY_MAX)?;
     root.only(&["TagSet"])?;
-    let set = root.needed("TagSet")?;
+    // MinIO's library for Python leaves an empty one out.
+    let set = root.child("TagSet")?;
+    set.map_or_else(|| Ok(TagSet::default()), |set| tags_in(set, of))
+}
+
+/// The tags that are the children of an element.
+pub(super) fn tags_in(set: &Element, of: Tagged) -> Result<TagSet, S3Error> {
     set.only(&["Tag"])?;
     let mut pairs = Vec::new();
     for tag in &set.children {
@@ -62,8 +68,8 @@ mod tests {
             .map(|n| format!("<Tag><Key>{n}</Key><Value/></Tag>"))
             .collect();
         assert_eq!(code(&many), Err(ErrorCode::BadRequest));
-        let rootless = parse_tagging(b"<Tagging/>", Tagged::Object).map_err(|e| e.code);
-        assert_eq!(rootless, Err(ErrorCode::MalformedXML));
+        let setless = parse_tagging(b"<Tagging><Tag/></Tagging>", Tagged::Object);
+        assert_eq!(setless.map_err(|e| e.code), Err(ErrorCode::MalformedXML));
     }
 
     #[test]
