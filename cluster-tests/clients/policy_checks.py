@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from admin_checks import SECRET, new_user
 from botocore import UNSIGNED
-from harness import Server, body, check, equal, refused
+from harness import Server, body, check, equal, refused, sha256
 
 ANYONE = {"AWS": ["*"]}
 
@@ -191,3 +191,69 @@ def what_is_no_policy_is_refused_and_changes_nothing(server):
         refused("MalformedPolicy", s3.put_bucket_policy, Bucket=bucket, Policy=text)
     refused("PolicyTooLarge", s3.put_bucket_policy, Bucket=bucket, Policy=" " * 20_481)
     equal(len(json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"]), 2, "the policy")
+
+
+@check
+def a_stranger_frames_and_hashes_a_body_as_anybody_does(server):
+    """SDKs send chunks with a trailer over TLS, with or without a signature."""
+    s3 = server.client()
+    bucket = server.bucket(s3)
+    put(s3, bucket, allow(["s3:PutObject"], f"{bucket}/*"))
+    chunked = {"content-encoding": "aws-chunked", "x-amz-decoded-content-length": "5", "x-amz-trailer": "x-amz-checksum-crc32"}
+    chunks = b"5\r\nhello\r\n0\r\nx-amz-checksum-crc32:NhCmhg==\r\n\r\n"
+    for content, headers, payload, status in [
+        ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", chunked, chunks, 200),
+        ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", chunked, chunks, 400),
+        (sha256(b"one"), {}, b"another", 400),
+    ]:
+        equal(server.plain("PUT", f"/{bucket}/k", payload, {"x-amz-content-sha256": content, **headers})[0], status, content)
+        equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"hello", content)
+
+
+def deny(actions, bucket, **conditions):
+    return allow(actions, f"{bucket}/*", Effect="Deny", **({"Condition": conditions} if conditions else {}))
+
+
+def in_parts(s3, at, begin, end):
+    upload = {**at, "UploadId": s3.create_multipart_upload(**at, **begin)["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(PartNumber=1, Body=b"part", **upload)["ETag"]}
+    s3.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload, **end)
+
+
+@check
+def a_bucket_that_demands_encryption_or_a_condition_takes_uploads_in_parts(server):
+    s3, (name, user) = server.client(), new_user(server, "readwrite")
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    plain = s3.create_multipart_upload(**at)["UploadId"]
+    put(s3, at["Bucket"], deny(["s3:PutObject"], at["Bucket"], StringNotEquals={"s3:x-amz-server-side-encryption": "aws:kms"}))
+    for headers in ({}, {"x-amz-server-side-encryption": "aws:kms"}):
+        said = server.signed("PUT", f"/{at['Bucket']}/k", b"", headers, f"partNumber=1&uploadId={plain}", user=name, secret=SECRET)
+        equal(said[0], 403, f"a part of a plain upload, with {headers}")
+    refused("AccessDenied", in_parts, user, at, {"ServerSideEncryption": "AES256"}, {})
+    in_parts(user, at, {"ServerSideEncryption": "aws:kms"}, {})
+    at["Key"] = "once"
+    put(s3, at["Bucket"], deny(["s3:PutObject"], at["Bucket"], Null={"s3:if-none-match": "true"}, Bool={"s3:ObjectCreationOperation": "true"}))
+    refused("AccessDenied", in_parts, user, at, {}, {})
+    in_parts(user, at, {}, {"IfNoneMatch": "*"})
+
+
+@check
+def what_is_denied_is_not_had_by_another_operation(server):
+    s3, (_, user) = server.client(), new_user(server, "readwrite")
+    at = {"Bucket": server.bucket(s3), "Key": "k"}
+    put(s3, at["Bucket"], deny(["s3:GetObject"], at["Bucket"]), deny(["s3:PutObjectTagging"], at["Bucket"], StringEquals={"s3:RequestObjectTag/public": "yes"}))
+    user.put_object(Tagging="public=no", **at)
+    for call in (user.put_object, user.create_multipart_upload):
+        refused("AccessDenied", call, Tagging="public=yes", **at)
+    tagged = {"Bucket": server.bucket(s3), "Key": "k"}
+    user.put_object(Tagging="public=yes", **tagged)
+    refused("AccessDenied", user.copy_object, CopySource=tagged, **at)
+    refused("AccessDenied", user.get_object_attributes, ObjectAttributes=["ETag"], **at)
+
+
+@check
+def a_value_that_would_make_policies_slow_is_refused(server):
+    s3 = server.client()
+    bucket = server.bucket(s3)
+    put(s3, bucket, *download(bucket))
+    equal([server.plain("GET", f"/{bucket}", headers={"referer": "x" * size})[0] for size in (4096, 4097)], [200, 403])

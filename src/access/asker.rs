@@ -29,6 +29,8 @@ pub struct Asker {
     identity: Identity,
     signatory: Option<Arc<Signatory>>,
     context: Context,
+    /// Whether what the request itself says is too long to decide by.
+    is_overlong: bool,
     policies: Arc<Policies>,
 }
 
@@ -54,6 +56,7 @@ impl Asker {
                 },
             );
         }
+        let is_overlong = known.is_overlong();
         for (key, values) in identity.session().into_iter().flat_map(|one| &one.claims) {
             values.iter().for_each(|value| known.set(key, value));
         }
@@ -78,6 +81,7 @@ impl Asker {
             identity,
             signatory: of.signatory.clone(),
             context: known,
+            is_overlong,
             policies,
         }
     }
@@ -131,6 +135,7 @@ impl Asker {
             identity: self.identity.clone(),
             signatory: self.signatory.clone(),
             context,
+            is_overlong: self.is_overlong,
             policies: Arc::clone(&self.policies),
         }
     }
@@ -161,6 +166,10 @@ impl Asker {
 
     /// The policies that have a say on a resource.
     pub fn say(&self, state: &State, resource: &Resource) -> Result<Say, S3Error> {
+        if self.is_overlong {
+            let why = "A value that policies may ask for, such as the Referer, is too long.";
+            return Err(S3Error::new(ErrorCode::AccessDenied, why));
+        }
         let who = (&self.identity, self.signatory.as_deref());
         let say = self.policies.say(state, who, resource.bucket());
         say.ok_or_else(|| ErrorCode::AccessDenied.into())

@@ -138,6 +138,9 @@ pub(crate) fn decide<'p>(
 }
 
 impl Policy {
+    /// The longest document that is taken, in bytes (Amazon S3 User Guide, "Bucket policies").
+    pub const LEN_MAX: usize = 20 << 10;
+
     /// Reads the policy of a bucket. It speaks of that bucket alone, and of principals.
     pub fn of_bucket(text: &str, bucket: &BucketName) -> Result<Self, Malformed> {
         let check = |statement: &Statement, actions: &Group<Pattern>| {

@@ -18,6 +18,7 @@ use crate::door::{Call, Door};
 use crate::error::of_store;
 use crate::multipart::{PART_MAX, lock_of, number_of, part_checksum, upload_of, wanted};
 use crate::object::{Beginning, ObjectBytes, expect, properties, shown, versioning, with_version};
+use crate::policy::may_tag;
 use crate::sealing::{self, Lock, Sealing};
 
 /// The largest object that one copy makes (S3 API Reference, `CopyObject`).
@@ -197,6 +198,15 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     let _pass = door.store.enter(bucket.id());
     door.alive(&op.bucket, bucket.id())?;
     let mut body = body(op, source.bytes, source.properties);
+    if op.tagging == Directive::Copy && !body.properties.tags.is_empty() {
+        may_tag(
+            &call.asker,
+            &call.state,
+            &op.bucket,
+            &op.key,
+            &body.properties.tags,
+        )?;
+    }
     let at = (bucket.id(), &op.key);
     let mut lock = sealing::new_lock(door, (&bucket, &op.key), call, &mut body.properties).await?;
     let whole = (0, source.range.len());

@@ -1,5 +1,7 @@
 //! Objects: put, get, head, delete.
 
+use std::time::{Duration, Instant};
+
 use access::Named;
 use auth::Action;
 use bytes::Bytes;
@@ -489,6 +491,8 @@ pub(crate) async fn delete(door: &Door, op: &DeleteObject, call: &Call) -> Resul
 
 /// Deletes of one bulk request that run side by side.
 const DELETES_AT_ONCE: usize = 32;
+/// After a decision that took so long, other requests have their turn: users write policies, and may make them slow.
+const DECISION_LONG: Duration = Duration::from_millis(1);
 
 pub(crate) async fn delete_many(door: &Door, op: &OnBucket, call: Call) -> Result<Answer, S3Error> {
     call.bucket(&op.bucket)?;
@@ -533,7 +537,12 @@ async fn delete_entry(
         Some(_) => Action::DeleteObjectVersion,
     };
     let version = (bucket, &object.key, object.version);
-    call.authorize(door, action, version).await?;
+    let began = Instant::now();
+    let granted = call.authorize(door, action, version).await;
+    if began.elapsed() > DECISION_LONG {
+        tokio::task::yield_now().await;
+    }
+    granted?;
     let at = (call.bucket(bucket)?.id(), &object.key);
     let expect = object
         .if_match

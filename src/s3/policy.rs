@@ -12,16 +12,15 @@ use s3wire::{
     Directive, ErrorCode, ListScope, OnBucket, Op, Query, S3Error, TagSet, key_arn, key_name,
     with_hoisted,
 };
+use seal::Kind;
 use store::{Found, Properties};
 use types::{BucketId, BucketName, ObjectKey, Timestamp, VersionId};
 
 use crate::answer::Answer;
 use crate::door::{Call, Door};
 use crate::error::{of_ledger, of_store};
-use crate::sealing::KEY_ID;
-
-/// The largest policy of a bucket, in bytes (Amazon S3 User Guide, "Bucket policies").
-const POLICY_MAX: usize = 20 << 10;
+use crate::multipart::upload_of;
+use crate::sealing::{KEY_ID, METHOD, kind_of};
 
 /// A version of an object, or its current one.
 pub(crate) type Version<'a> = (&'a BucketName, &'a ObjectKey, Option<VersionId>);
@@ -76,8 +75,16 @@ pub(crate) async fn permit(
         }
         (Some(bucket), Some(key)) => {
             let version = (bucket, key, op.version());
-            let granted = permit_version(door, asker, state, action, version);
-            return granted.await.map(Some);
+            if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
+                may_tag(asker, state, bucket, key, &[])?;
+            }
+            let mut granted = permit_version(door, asker, state, action, version).await;
+            if granted.is_err()
+                && let Some(asker) = Box::pin(knowing_upload(door, asker, state, op)).await
+            {
+                granted = permit_version(door, &asker, state, action, version).await;
+            }
+            return granted.map(Some);
         }
         (Some(bucket), None) => Resource::Bucket(bucket.clone()),
         (None, _) => Resource::Service,
@@ -91,6 +98,41 @@ pub(crate) async fn permit(
     })?;
     let by_tags = None;
     Ok(Some(Granted { permit, by_tags }))
+}
+
+/// Fails if a new object must not have tags, by which others may be let in. Policies of MinIO never say so: it takes a denial.
+/// `copied` are those that its request does not name.
+pub(crate) fn may_tag(
+    asker: &Asker,
+    state: &State,
+    bucket: &BucketName,
+    key: &ObjectKey,
+    copied: &[(String, String)],
+) -> Result<(), S3Error> {
+    let mut more = Context::default();
+    set_requested(&mut more, copied);
+    let object = Resource::Object(bucket.clone(), key.clone());
+    let say = asker.say(state, &object)?;
+    asker.unless_denied(&say, Action::PutObjectTagging, &object, &more)
+}
+
+/// A user who goes on with an upload under a key of the server, as if they had named that again. They cannot, and policies that
+/// demand encryption ask for it.
+async fn knowing_upload(door: &Door, asker: &Asker, state: &State, op: &Op) -> Option<Asker> {
+    let id = upload_id(op).filter(|_| *asker.identity() != Identity::Anonymous)?;
+    let bucket = state.buckets.get(op.bucket()?.as_str())?.id();
+    let (_, upload) = upload_of(door, bucket, op.key()?, id).await.ok()?;
+    let (method, key_id) = (format!("s3:{METHOD}"), format!("s3:{KEY_ID}"));
+    match kind_of(&upload.properties)? {
+        Kind::Customer => None,
+        Kind::Server(_) => Some(asker.knowing(&method, "AES256")),
+        Kind::Named { key, .. } => Some(
+            asker
+                .knowing(&method, "aws:kms")
+                .knowing(&key_id, &key.master)
+                .knowing(&key_id, &key_arn(&key.master)),
+        ),
+    }
 }
 
 /// What whoever asks may do to an object, whose tags are looked up if a policy asks for them.
@@ -110,9 +152,8 @@ pub(crate) async fn permit_version(
         tags = found.map_or(tags, |found| found.properties.tags);
     }
     let more = of_version(version, &tags);
-    // Whoever denies an object means its versions, too: policies of MinIO's rely on it.
-    if let Some(plain) = unversioned(action) {
-        asker.unless_denied(&say, plain, &resource, &more)?;
+    for wider in denied_with(action) {
+        asker.unless_denied(&say, *wider, &resource, &more)?;
     }
     let permit = match asker.may_by(&say, action, resource.clone(), &more) {
         // `mc` names the version that it has just seen. The current one is no more than the object.
@@ -145,18 +186,23 @@ async fn look_up(
     }
 }
 
-/// The action on the current version, for one on a named version.
-fn unversioned(action: Action) -> Option<Action> {
+/// The actions whose denial is one of this action, too. Whoever denies an object means its versions: policies of MinIO's rely
+/// on it. And they mean its attributes, which tell much of its bytes.
+fn denied_with(action: Action) -> &'static [Action] {
     match action {
-        Action::GetObjectVersion => Some(Action::GetObject),
-        Action::DeleteObjectVersion => Some(Action::DeleteObject),
-        Action::GetObjectVersionAttributes => Some(Action::GetObjectAttributes),
-        Action::GetObjectVersionTagging => Some(Action::GetObjectTagging),
-        Action::PutObjectVersionTagging => Some(Action::PutObjectTagging),
-        Action::DeleteObjectVersionTagging => Some(Action::DeleteObjectTagging),
-        Action::GetObjectVersionAcl => Some(Action::GetObjectAcl),
-        Action::PutObjectVersionAcl => Some(Action::PutObjectAcl),
-        _ => None,
+        Action::GetObjectVersion | Action::GetObjectAttributes => &[Action::GetObject],
+        Action::DeleteObjectVersion => &[Action::DeleteObject],
+        Action::GetObjectVersionAttributes => &[
+            Action::GetObjectAttributes,
+            Action::GetObjectVersion,
+            Action::GetObject,
+        ],
+        Action::GetObjectVersionTagging => &[Action::GetObjectTagging],
+        Action::PutObjectVersionTagging => &[Action::PutObjectTagging],
+        Action::DeleteObjectVersionTagging => &[Action::DeleteObjectTagging],
+        Action::GetObjectVersionAcl => &[Action::GetObjectAcl],
+        Action::PutObjectVersionAcl => &[Action::PutObjectAcl],
+        _ => &[],
     }
 }
 
@@ -211,10 +257,12 @@ pub(crate) fn context(
         Ok(query) => with_hoisted(&head.headers, query),
         Err(_) => Cow::Borrowed(&head.headers),
     };
-    // One that is empty asks for nothing.
+    // One that is empty asks for nothing, and how an upload is encrypted its begin has said.
+    let is_decided = |name: &HeaderName| upload_id(op).is_some() && [METHOD, KEY_ID].contains(name);
     let said = |name: &HeaderName| {
         headers
             .get(name)
+            .filter(|_| !is_decided(name))
             .filter(|value| !value.as_bytes().trim_ascii().is_empty())
     };
     let is_read = matches!(op, Op::GetObject(_) | Op::HeadObject(_));
@@ -235,6 +283,9 @@ pub(crate) fn context(
         for written in [name.to_owned(), key_arn(name)] {
             context.set(&format!("s3:{KEY_ID}"), written);
         }
+    }
+    if let Some(creates) = creates(op) {
+        context.set("s3:ObjectCreationOperation", creates.to_string());
     }
     if matches!(op, Op::CreateBucket(_)) {
         // There is no other one in which it could be made.
@@ -267,11 +318,34 @@ pub(crate) fn context(
         }
     }
     let tags = tags.or_else(|| new_tags(op)).map(TagSet::pairs);
-    for (name, value) in tags.unwrap_or_default() {
+    set_requested(&mut context, tags.unwrap_or_default());
+    context
+}
+
+fn set_requested(context: &mut Context, tags: &[(String, String)]) {
+    for (name, value) in tags {
         context.set(&format!("s3:RequestObjectTag/{name}"), value);
         context.set("s3:RequestObjectTagKeys", name);
     }
-    context
+}
+
+/// The upload that a write goes on with.
+fn upload_id(op: &Op) -> Option<&str> {
+    match op {
+        Op::UploadPart(op) => Some(&op.upload_id),
+        Op::UploadPartCopy(op) => Some(&op.upload_id),
+        Op::CompleteMultipartUpload(op) => Some(&op.upload_id),
+        _ => None,
+    }
+}
+
+/// Whether a write makes an object, or only prepares for one (S3 User Guide, "Enforce conditional writes").
+fn creates(op: &Op) -> Option<bool> {
+    match op {
+        Op::PutObject(_) | Op::CopyObject(_) | Op::CompleteMultipartUpload(_) => Some(true),
+        Op::CreateMultipartUpload(_) | Op::UploadPart(_) | Op::UploadPartCopy(_) => Some(false),
+        _ => None,
+    }
 }
 
 /// The tags that a new object is to have.
@@ -299,7 +373,7 @@ pub(crate) fn status(op: &OnBucket, call: &Call) -> Result<Answer, S3Error> {
 pub(crate) async fn put(door: &Door, op: OnBucket, call: Call) -> Result<Answer, S3Error> {
     call.bucket(&op.bucket)?;
     let text = call.body(Properties::default())?.document().await?;
-    if text.len() > POLICY_MAX {
+    if text.len() > Policy::LEN_MAX {
         return Err(ErrorCode::PolicyTooLarge.into());
     }
     let text = String::from_utf8_lossy(&text).into_owned();

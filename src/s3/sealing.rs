@@ -22,7 +22,7 @@ use crate::object::ObjectBytes;
 
 pub(crate) use body::Sealing;
 
-const METHOD: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
+pub(crate) const METHOD: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
 pub(crate) const KEY_ID: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
 const CONTEXT: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-context");
@@ -273,9 +273,13 @@ pub(crate) async fn lock_of(
 
 /// Whether what is encrypted needs a key of its client.
 pub(crate) fn needs_customer(properties: &Properties) -> bool {
-    let envelope = properties.envelope.as_deref();
-    let envelope = envelope.and_then(|bytes| Envelope::from_bytes(bytes).ok());
-    envelope.is_some_and(|envelope| *envelope.kind() == Kind::Customer)
+    kind_of(properties) == Some(Kind::Customer)
+}
+
+/// Whose key opens what is encrypted.
+pub(crate) fn kind_of(properties: &Properties) -> Option<Kind> {
+    let envelope = Envelope::from_bytes(properties.envelope.as_deref()?).ok()?;
+    Some(envelope.kind().clone())
 }
 
 /// An object's entity tag as clients know it.

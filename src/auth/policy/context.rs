@@ -3,6 +3,8 @@
 /// Room for what most requests have. Every request of a user makes a context, and few policies look into it.
 const USUAL_LEN: usize = 512;
 const USUAL_COUNT: usize = 16;
+/// The longest referrer that browsers send.
+const VALUE_LEN_MAX: usize = 4096;
 
 /// Values by their keys, as `aws:SourceIp`. Upper and lower case of a key are the same.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +30,12 @@ impl Context {
     /// Whether nothing is known.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
+    }
+
+    /// Whether a value is too long to be asked about: a decision may take its length times that of a policy.
+    pub fn is_overlong(&self) -> bool {
+        let mut pairs = self.pairs.iter();
+        pairs.any(|[_, start, end]| end - start > VALUE_LEN_MAX)
     }
 
     /// Adds all values that another one has.

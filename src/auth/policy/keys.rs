@@ -3,7 +3,7 @@
 use crate::action::Action;
 
 /// Keys that every request may have, in lower case, beside those of headers and tags.
-const KEYS: [&str; 30] = [
+const KEYS: [&str; 31] = [
     "aws:currenttime",
     "aws:epochtime",
     "aws:groups",
@@ -27,6 +27,7 @@ const KEYS: [&str; 30] = [
     "s3:object-lock-mode",
     "s3:object-lock-remaining-retention-days",
     "s3:object-lock-retain-until-date",
+    "s3:objectcreationoperation",
     "s3:prefix",
     "s3:signatureage",
     "s3:signatureversion",
