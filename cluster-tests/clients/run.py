@@ -35,6 +35,7 @@ import form_checks  # noqa: E402,F401
 import grammar_checks  # noqa: E402,F401
 import guest_checks  # noqa: E402,F401
 import habit_checks  # noqa: E402,F401
+import hang_up_checks  # noqa: E402,F401
 import key_server_checks  # noqa: E402,F401
 import key_step_checks  # noqa: E402,F401
 import key_use_checks  # noqa: E402,F401

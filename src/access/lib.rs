@@ -18,5 +18,5 @@ pub use asker::{Asker, Caller, context};
 pub use encryption::{encryption_of, set_encryption};
 pub use error::{of_auth, of_kms};
 pub use roll::Roll;
-pub use served::{Named, Served, claimed_key};
+pub use served::{Begun, Named, Served, claimed_key, to_its_end};
 pub use signatory::DIRECTORY;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, Uri};
+use parking_lot::Mutex;
 use s3wire::{ErrorCode, S3Error};
+use tracing::Instrument;
 
 use crate::asker::Asker;
 
@@ -46,11 +48,47 @@ impl Served {
     }
 }
 
+/// What a door knows of a request before it acts: an extension of those that somebody watches. A change may happen though its
+/// client hangs up, and then there is no answer to tell of it.
+#[derive(Clone, Default)]
+pub struct Begun(Arc<Mutex<Served>>);
+
+impl Begun {
+    /// That of a request, if it is watched; it knows from now on what is served.
+    pub fn of(head: &Parts, served: &Served) -> Option<Self> {
+        let begun: &Self = head.extensions.get()?;
+        *begun.0.lock() = served.clone();
+        Some(begun.clone())
+    }
+
+    /// Notes what the request's document names.
+    pub fn name(&self, named: Named) {
+        self.0.lock().named = Some(named);
+    }
+
+    /// What it knows.
+    pub fn take(&self) -> Served {
+        std::mem::take(&mut self.0.lock())
+    }
+}
+
+/// Work of several steps that is not left half done when its client goes. Not for changes of objects or single ones of intent,
+/// which must not come behind what that client has sent since.
+pub async fn to_its_end<T: Send + 'static>(
+    work: impl Future<Output = Result<T, S3Error>> + Send + 'static,
+) -> Result<T, S3Error> {
+    let done = tokio::spawn(work.in_current_span()).await;
+    done.map_err(|_| ErrorCode::InternalError)?
+}
+
 /// The access key that a request says it is signed with: up to the first slash of its credential. No secret is in that.
 pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
     let signed = headers
         .get(AUTHORIZATION)
         .and_then(|value| value.to_str().ok());
+    if let Some((key, _)) = signed.and_then(|value| value.strip_prefix("AWS ")?.split_once(':')) {
+        return key;
+    }
     let signed = signed.and_then(|value| value.split_once("Credential="));
     let linked = uri
         .query()

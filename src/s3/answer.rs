@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use access::Named;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::BoxStream;
@@ -104,12 +103,6 @@ impl Answer {
         let mut answer = Self::empty(status).with(CONTENT_TYPE, kind);
         *answer.response.body_mut() = AnswerBody::Whole(Some(document.into()));
         answer
-    }
-
-    /// The same answer to a request that named these objects in its document.
-    pub(crate) fn with_named_objects(mut self, named: Named) -> Self {
-        self.response.extensions_mut().insert(named);
-        self
     }
 
     /// The same answer with a stream of `len` bytes.

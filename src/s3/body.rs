@@ -55,6 +55,11 @@ impl Arrival {
         }
     }
 
+    /// What [`Self::is_complete`] looks at.
+    pub(crate) fn flag(&self) -> &AtomicBool {
+        &self.complete
+    }
+
     /// Whether all of the body was read.
     pub(crate) fn is_complete(&self) -> bool {
         self.complete.load(Ordering::Relaxed)

@@ -221,9 +221,10 @@ pub(crate) async fn object(door: &Door, op: &CopyObject, call: &Call) -> Result<
     let room = door.quotas.take(&bucket, whole.1)?;
     let held = door.store.check(bucket.id(), &op.key, &put.expect).await;
     held.map_err(|error| of_store(&error))?;
+    let room = room.staked(call.arrived());
     let written = door.store.put(bucket.id(), &op.key, &put, &mut body).await;
+    room.settle(written.is_ok());
     let mut written = written.map_err(of_write)?;
-    room.fill();
     body.catch_up(written.version).await?;
     let modified = store::Body::ended(&body).unwrap_or(call.now);
     let lock = lock.as_ref();

@@ -1,10 +1,11 @@
 //! The one entry of S3: a request is parsed, identified, permitted and only then acted upon.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use access::{Access, Asker, Caller, Identified, Served};
-use auth::{Action, Context, Endpoint, Identity, RequestView, Resource, Verified};
+use access::{Access, Asker, Begun, Caller, Identified, Served, to_its_end};
+use auth::{Action, Context, Endpoint, Identity, RequestView, Resource};
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HOST, HeaderName, SERVER};
 use http::request::Parts;
@@ -94,6 +95,8 @@ pub(crate) struct Call {
     arrival: Arrival,
     /// What an object is to be tagged with, if that is all that the request is about.
     pub(crate) tags: Option<TagSet>,
+    /// For whoever watches it.
+    pub(crate) begun: Option<Begun>,
 }
 
 impl Call {
@@ -113,6 +116,11 @@ impl Call {
             properties,
         )?;
         Ok((self, body))
+    }
+
+    /// Whether all of the body has come, at any time.
+    pub(crate) fn arrived(&self) -> &AtomicBool {
+        self.arrival.flag()
     }
 
     /// The checksum that the body brings.
@@ -271,7 +279,6 @@ impl Door {
             status = response.status().as_u16(),
             "served"
         );
-        served.named = response.extensions_mut().remove();
         response.extensions_mut().insert(served);
         response
     }
@@ -365,6 +372,7 @@ impl Door {
             incoming: incoming.zip(Some(proof)),
             arrival: arrival.clone(),
             tags: tags.transpose()?,
+            begun: Begun::of(head, served),
         };
         tracing::trace!(granted = ?call.granted, "permitted");
         Ok((request.op, call))
@@ -396,7 +404,10 @@ impl Door {
             Op::ListBuckets(op) => bucket::list(self, &op, &call),
             Op::CreateBucket(op) => bucket::create(self, op, call).await,
             Op::HeadBucket(op) => bucket::head(self, &op, &call),
-            Op::DeleteBucket(op) => bucket::delete(self, &op, &call).await,
+            Op::DeleteBucket(op) => {
+                let door = Arc::clone(self);
+                to_its_end(async move { bucket::delete(&door, &op, &call).await }).await
+            }
             Op::GetBucketLocation(op) => bucket::location(self, &op, &call),
             Op::GetBucketVersioning(op) => bucket::versioning(&op, &call),
             Op::PutBucketVersioning(op) => bucket::put_versioning(self, op, call).await,
@@ -443,7 +454,10 @@ impl Door {
                 let door = Arc::clone(self);
                 in_time(async move { copy::part(&door, &op, &call).await }).await
             }
-            Op::AbortMultipartUpload(op) => multipart::abort(self, &op, &call).await,
+            Op::AbortMultipartUpload(op) => {
+                let door = Arc::clone(self);
+                to_its_end(async move { multipart::abort(&door, &op, &call).await }).await
+            }
             Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
         }
     }

@@ -298,17 +298,17 @@ pub(crate) async fn complete(
             checksum,
             now,
         };
-        let done = door.store.complete(bucket.id(), &op.key, id, &complete);
-        match done.await {
+        let room = room.staked(call.arrived());
+        let done = door
+            .store
+            .complete(bucket.id(), &op.key, id, &complete)
+            .await;
+        room.settle(done.is_ok());
+        match done {
             // A part was written anew, or somebody else completed it: judged by what is there now.
             Err(store::Error::InvalidPart(_) | store::Error::NoSuchUpload)
                 if judged < JUDGED_MAX => {}
-            done => {
-                if done.is_ok() {
-                    room.fill();
-                }
-                break done;
-            }
+            done => break done,
         }
     };
     let mut written = written.map_err(|error| of_store(&error))?;

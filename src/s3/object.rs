@@ -128,12 +128,13 @@ pub(crate) async fn write(
         let held = door.store.check(bucket.id(), &op.key, &put.expect).await;
         held.map_err(|error| of_store(&error))?;
     }
+    let room = room.staked(call.arrived());
     let written = door.store.put(bucket.id(), &op.key, &put, &mut body).await;
+    room.settle(written.is_ok());
     let mut written = written.map_err(|error| match error {
         WriteError::Store(error) => of_store(&error),
         WriteError::Body(error) => error,
     })?;
-    room.fill();
     body.catch_up(written.version).await?;
     let etag = body.shown(written.etag);
     let lock = lock.as_ref();
@@ -499,6 +500,11 @@ pub(crate) async fn delete_many(door: &Door, op: &OnBucket, call: Call) -> Resul
     let (call, body) = call.split(Properties::default())?;
     let document = body.document().await?;
     let request = s3wire::parse_delete(&document)?;
+    if let Some(begun) = &call.begun {
+        let named = request.entries.iter();
+        let named = named.map(|entry| (entry.key.clone(), entry.version.clone()));
+        begun.name(Named(named.collect()));
+    }
     let act = |entry: &s3wire::DeleteEntry| {
         let object = entry.object.clone();
         let (call, bucket) = (&call, &op.bucket);
@@ -520,9 +526,7 @@ pub(crate) async fn delete_many(door: &Door, op: &OnBucket, call: Call) -> Resul
         })
         .collect();
     let document = s3wire::delete_result(&outcomes, request.quiet);
-    let named = request.entries.into_iter();
-    let named = named.map(|entry| (entry.key, entry.version));
-    Ok(Answer::xml(StatusCode::OK, document).with_named_objects(Named(named.collect())))
+    Ok(Answer::xml(StatusCode::OK, document))
 }
 
 /// One entry of a bulk request, with a permit of its own.

@@ -1,6 +1,7 @@
 //! How much may still come into buckets that have a quota.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ledger::Bucket;
 use parking_lot::Mutex;
@@ -35,11 +36,12 @@ fn mark(now: Timestamp) -> u64 {
     now.as_millis() / TOGETHER_MS
 }
 
-/// Room in a bucket that nobody else gets. It is free again when this is dropped, unless it was filled.
+/// Room in a bucket that nobody else gets. It is free again when this is dropped, unless it was filled, or may be.
 pub(crate) struct Room<'a> {
     quotas: &'a Quotas,
     /// `None` where a bucket has no quota.
     taken: Option<(BucketId, u64)>,
+    arrived: Option<&'a AtomicBool>,
 }
 
 impl Quotas {
@@ -58,6 +60,7 @@ impl Quotas {
             return Ok(Room {
                 quotas: self,
                 taken: None,
+                arrived: None,
             });
         };
         let (held, until) = (self.counted)(bucket.id());
@@ -72,40 +75,46 @@ impl Quotas {
         Ok(Room {
             quotas: self,
             taken: Some((bucket.id(), size)),
+            arrived: None,
         })
     }
 }
 
-impl Room<'_> {
-    /// The object is there.
-    pub(crate) fn fill(mut self) {
+impl<'a> Room<'a> {
+    /// The write begins. Once its bytes have `arrived` it may happen without its client: if this is dropped then, it is filled.
+    pub(crate) fn staked(mut self, arrived: &'a AtomicBool) -> Self {
+        self.arrived = Some(arrived);
+        self
+    }
+
+    /// The write has ended, with or without an object.
+    pub(crate) fn settle(mut self, is_filled: bool) {
+        self.leave(is_filled);
+    }
+
+    fn leave(&mut self, is_filled: bool) {
         if let Some((bucket, size)) = self.taken.take() {
             let now = mark((self.quotas.now)());
             let mut admitted = self.quotas.admitted.lock();
             let admitted = admitted.entry(bucket).or_default();
             admitted.coming -= size;
-            *admitted.came.entry(now).or_default() += size;
+            if is_filled {
+                *admitted.came.entry(now).or_default() += size;
+            }
         }
     }
 }
 
 impl Drop for Room<'_> {
     fn drop(&mut self) {
-        if let Some((bucket, size)) = self.taken.take() {
-            self.quotas
-                .admitted
-                .lock()
-                .entry(bucket)
-                .or_default()
-                .coming -= size;
-        }
+        self.leave(self.arrived.is_some_and(|it| it.load(Ordering::Relaxed)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use ledger::{Command, State};
 
@@ -173,11 +182,23 @@ mod tests {
     fn what_came_in_counts_until_it_is_counted() {
         let (quotas, held, until) = quotas();
         let bucket = bucket(Some(QUOTA));
-        quotas.take(&bucket, 80).unwrap().fill();
+        quotas.take(&bucket, 80).unwrap().settle(true);
         assert!(!fits(&quotas, &bucket, 21));
         held.store(80, Ordering::Relaxed);
         until.store(51, Ordering::Relaxed);
         assert!(fits(&quotas, &bucket, 20) && !fits(&quotas, &bucket, 21));
+    }
+
+    #[test]
+    fn a_write_whose_client_goes_counts_if_all_its_bytes_had_come() {
+        let (quotas, ..) = quotas();
+        let (bucket, arrived) = (bucket(Some(QUOTA)), AtomicBool::new(false));
+        let staked = || quotas.take(&bucket, 60).unwrap().staked(&arrived);
+        drop(staked());
+        arrived.store(true, Ordering::Relaxed);
+        staked().settle(false);
+        drop(staked());
+        assert!(fits(&quotas, &bucket, 40) && !fits(&quotas, &bucket, 41));
     }
 
     #[test]

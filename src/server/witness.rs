@@ -71,14 +71,14 @@ impl Drop for Notes {
 impl<S: Service<Body: Unpin>> Service for Witness<S> {
     type Body = Seen<S::Body>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, mut request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
         let caller = self.proxies.caller(caller, request.headers());
         let keepers = self.told.audit.keepers();
         let is_watched = self.told.ears.are_open() || !keepers.is_empty();
         let mut notes = is_watched.then(|| Notes {
             told: Arc::clone(&self.told),
             keepers,
-            exchange: Some(Exchange::begin(&request, caller)),
+            exchange: Some(Exchange::begin(&mut request, caller)),
         });
         let response = self.inner.call(request, caller).await;
         if let Some(served) = response.extensions().get() {

@@ -3,7 +3,7 @@
 use std::thread::panicking;
 use std::time::{Duration, Instant};
 
-use access::{Served, claimed_key};
+use access::{Begun, Served, claimed_key};
 use admin::Traced;
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
@@ -33,6 +33,7 @@ pub(crate) struct Exchange {
     status: StatusCode,
     answered: HeaderMap,
     served: Served,
+    begun: Begun,
     pub(super) sent: u64,
 }
 
@@ -72,7 +73,9 @@ impl Exchange {
         }
     }
 
-    pub(super) fn begin<B>(request: &Request<B>, caller: Caller) -> Self {
+    pub(super) fn begin<B>(request: &mut Request<B>, caller: Caller) -> Self {
+        let begun = Begun::default();
+        request.extensions_mut().insert(begun.clone());
         let gone = StatusCode::from_u16(CLIENT_GONE);
         Self {
             method: request.method().clone(),
@@ -87,6 +90,7 @@ impl Exchange {
             status: gone.unwrap_or(StatusCode::REQUEST_TIMEOUT),
             answered: HeaderMap::new(),
             served: Served::default(),
+            begun,
             sent: 0,
         }
     }
@@ -102,6 +106,12 @@ impl Exchange {
     /// Nothing more comes.
     pub(super) fn end(&mut self) {
         self.took = self.began.elapsed();
+        let begun = self.begun.take();
+        match self.served.asker {
+            Some(_) => self.served.named = begun.named,
+            None if begun.asker.is_some() => self.served = begun,
+            None => {}
+        }
         if panicking() {
             self.status = StatusCode::INTERNAL_SERVER_ERROR;
         }
@@ -196,7 +206,7 @@ impl Exchange {
             "time": at,
             "path": path,
             "dur": took,
-            "bytes": self.received() + self.sent,
+            "bytes": self.received().saturating_add(self.sent),
             "error": self.served.refusal.unwrap_or_default(),
             "custom": { "accessKey": self.names().0 },
             "http": {
