@@ -138,6 +138,7 @@ async fn make(name: &str, call: &Call) -> Result<(), S3Error> {
 async fn set(name: &str, setting: &str, file: &[u8], call: &Call) -> Result<(), S3Error> {
     let bucket = name.to_owned();
     call.propose(match setting {
+        POLICY if file.len() > Policy::LEN_MAX => return Err(ErrorCode::PolicyTooLarge.into()),
         POLICY => {
             let text = String::from_utf8_lossy(file).into_owned();
             let owner = BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName)?;

@@ -1,6 +1,6 @@
 //! One request on its way to its handler, and the answer to it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use access::Asker;
 use auth::{
@@ -15,6 +15,7 @@ use ledger::{Command, IdentityChange, Ledger, ProgramKey, ProposeError, Refusal,
 use s3wire::{ErrorCode, S3Error, iso8601};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use types::Timestamp;
 use zeroize::Zeroizing;
@@ -28,6 +29,9 @@ use crate::op::written;
 pub type AnswerBody = Either<Full<Bytes>, Lines>;
 
 pub(crate) type Answer = Response<AnswerBody>;
+
+/// What lets a request be served beside few others.
+pub(crate) type Turns = [Option<OwnedSemaphorePermit>; 2];
 
 /// A request of somebody who may.
 pub(crate) struct Call {
@@ -46,6 +50,8 @@ pub(crate) struct Call {
     /// The caller's secret, with which some documents are encrypted.
     pub(crate) secret: SecretKey,
     pub(crate) body: Bytes,
+    /// Until its answer begins.
+    pub(crate) turns: Weak<Turns>,
 }
 
 impl Call {
@@ -135,8 +141,7 @@ impl Call {
 
     async fn opened(&self) -> Result<Zeroizing<Vec<u8>>, S3Error> {
         let (secret, body) = (self.secret.clone(), self.body.clone());
-        let opened = spawn_blocking(move || open_document(&secret, &body));
-        let opened = opened.await.ok().flatten();
+        let opened = self.derive(move || open_document(&secret, &body)).await;
         opened.ok_or_else(|| ErrorCode::XMinioAdminConfigBadJSON.into())
     }
 
@@ -169,9 +174,21 @@ impl Call {
         let mut salt: Salt = [0; _];
         getrandom::fill(&mut salt).map_err(|_| ErrorCode::InternalError)?;
         let secret = self.secret.clone();
-        let sealed = spawn_blocking(move || seal_document(&secret, &salt, &plain));
-        let sealed = sealed.await.ok().flatten();
-        Ok(json(sealed.ok_or(ErrorCode::InternalError)?))
+        let sealed = self.derive(move || seal_document(&secret, &salt, &plain));
+        Ok(json(sealed.await.ok_or(ErrorCode::InternalError)?))
+    }
+
+    /// Work that derives a key, in 64 MiB. It goes on when its client is gone, and so keeps the request's turn.
+    async fn derive<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let turns = self.turns.upgrade();
+        let done = spawn_blocking(move || {
+            let _turns = turns;
+            work()
+        });
+        done.await.ok().flatten()
     }
 }
 

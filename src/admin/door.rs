@@ -4,7 +4,7 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use access::{Access, Asker, Caller, Identified, Served};
+use access::{Access, Asker, Begun, Caller, Identified, Served, to_its_end};
 use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, Verified};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -18,12 +18,12 @@ use ledger::Ledger;
 use s3wire::{Domains, ErrorCode, S3Error};
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use types::Timestamp;
 
 use crate::absent::absent;
-use crate::call::{self, Answer, Call};
+use crate::call::{self, Answer, Call, Turns};
 use crate::deployment::Deployment;
 use crate::follow::Places;
 use crate::ldap::Ldap;
@@ -49,8 +49,8 @@ pub struct Door {
     deployment: Arc<dyn Deployment>,
     keyring: Arc<Keyring>,
     directory: Option<Arc<Ldap>>,
-    turns: Semaphore,
-    own_turns: Semaphore,
+    turns: Arc<Semaphore>,
+    own_turns: Arc<Semaphore>,
     places: Places,
 }
 
@@ -69,8 +69,8 @@ impl Door {
             deployment,
             keyring,
             directory,
-            turns: Semaphore::new(CALLS_MAX),
-            own_turns: Semaphore::new(OWN_CALLS_MAX),
+            turns: Semaphore::new(CALLS_MAX).into(),
+            own_turns: Semaphore::new(OWN_CALLS_MAX).into(),
             places: Places::default(),
         }
     }
@@ -134,10 +134,11 @@ impl Door {
             Ok::<_, S3Error>((asker, permit))
         };
         let (asker, _) = admit(&identified)?;
-        let (body, _turns) = self.receive(incoming, &op, &asker, &identified).await?;
+        let (body, turns) = self.receive(incoming, &op, &asker, &identified).await?;
         // Whoever held a body back may have lost the right meanwhile.
         let identified = self.identify_here(head, now).await?;
         let (asker, permit) = admit(&identified)?;
+        Begun::of(head, served);
         let secret = self.access.secret(&identified);
         let secret = secret.ok_or(ErrorCode::AccessDenied)?;
         let call = Call {
@@ -152,6 +153,7 @@ impl Door {
             places: self.places.clone(),
             secret,
             body,
+            turns: Arc::downgrade(&turns),
         };
         let (by, action) = (call.by().to_owned(), call.permit.action().as_str());
         let done = act(op, call).await;
@@ -175,7 +177,7 @@ impl Door {
         op: &Op,
         asker: &Asker,
         identified: &Identified,
-    ) -> Result<(Bytes, [Option<SemaphorePermit<'_>>; 2]), S3Error> {
+    ) -> Result<(Bytes, Arc<Turns>), S3Error> {
         let (state, verified) = (&identified.state, identified.verified.as_ref());
         let mut turn = None;
         let body = match op {
@@ -185,20 +187,20 @@ impl Door {
             }
             _ => {
                 if op.body_max() > BODY_MAX {
-                    turn = self.turns.acquire().await.ok();
+                    turn = Arc::clone(&self.turns).acquire_owned().await.ok();
                 }
                 body(incoming, verified, op.body_max()).await?
             }
         };
         let is_root = matches!(asker.identity(), Identity::Root(_));
         let own = match !is_root && op.need(state, call::me(asker.identity(), state)).is_own {
-            true => self.own_turns.acquire().await.ok(),
+            true => Arc::clone(&self.own_turns).acquire_owned().await.ok(),
             false => None,
         };
         if turn.is_none() {
-            turn = self.turns.acquire().await.ok();
+            turn = Arc::clone(&self.turns).acquire_owned().await.ok();
         }
-        Ok((body, [own, turn]))
+        Ok((body, Arc::new([own, turn])))
     }
 
     /// Who sent a request, by what is intended at this moment everywhere.
@@ -349,6 +351,14 @@ async fn act(op: Op, call: Call) -> Result<Answer, S3Error> {
         Op::ListKeysThere(user, listing) => keys::list_there(&user, listing, &call).await,
         Op::MasterKeys(op) => op.act(&call).await,
         Op::Jobs(op) => op.act(&call).await,
+        Op::Task(task @ (Task::Import(_) | Task::ImportBuckets(_) | Task::Service(..))) => {
+            let turns = call.turns.upgrade();
+            let work = async move {
+                let _turns = turns;
+                task.act(&call).await
+            };
+            to_its_end(work).await
+        }
         Op::Task(task) => task.act(&call).await,
     }
 }

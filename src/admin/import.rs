@@ -143,13 +143,16 @@ async fn assign_all(
     report: &mut Report,
     call: &Call,
 ) {
-    let denies = |held: &Mapping| {
+    let says = |effect, held: &Mapping| {
         list(&held.policy)
             .iter()
-            .any(|name| denies(name, policies, call))
+            .any(|name| has(effect, name, policies, call))
     };
-    let (denying, others): (Vec<_>, Vec<_>) =
-        mappings.into_iter().partition(|(_, held)| denies(held));
+    let (mut denying, others): (Vec<_>, Vec<_>) = mappings
+        .into_iter()
+        .partition(|(_, held)| says("Deny", held));
+    // A crash may end this anywhere.
+    denying.sort_by_cached_key(|(_, held)| says("Allow", held));
     let mut is_safe = denying
         .iter()
         .all(|(to, held)| is_ready(to, held, report, call));
@@ -171,14 +174,14 @@ async fn assign_all(
     }
 }
 
-/// Whether a policy of the archive, or else of this deployment, may deny something.
-fn denies(name: &str, archive: &BTreeMap<String, Value>, call: &Call) -> bool {
+/// Whether a policy of the archive, or else of this deployment, may have a statement with this effect.
+fn has(effect: &str, name: &str, archive: &BTreeMap<String, Value>, call: &Call) -> bool {
     let here = || {
         policies::text(&call.state.identities, name)
             .map(|text| policies::document(&text).to_string())
     };
     let text = archive.get(name).map(Value::to_string).or_else(here);
-    text.is_some_and(|text| text.contains("\"Deny\""))
+    text.is_some_and(|text| text.contains(&format!("\"{effect}\"")))
 }
 
 /// Whether all was taken in that it takes to give somebody these policies.

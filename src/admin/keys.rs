@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 
 use access::Asker;
 use auth::{Action, Context, Owner, Policy, Resource};
-use ledger::{Credential, IdentityChange, ProgramKey};
+use ledger::{Credential, IdentityChange, ProgramKey, Refusal};
 use s3wire::{ErrorCode, S3Error, parse_iso8601};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::account::all_policies;
-use crate::call::{Answer, Call, nothing, time};
+use crate::call::{Answer, Call, nothing, of_ledger, time};
 use crate::op::{Listing, Owners, Realm};
 use crate::sessions;
 use crate::users::check_credential;
 
 const POLICY_MAX: usize = 4096;
+/// Bytes of the ledger that nobody takes for keys of their own.
+const ROOM_KEPT: usize = 256 << 10;
 const NAME_LEN_MAX: usize = 256;
 /// How long a key may live that has an end, in milliseconds: from a quarter of an hour to a year.
 const LIFE_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
@@ -143,9 +145,7 @@ pub(crate) async fn add(call: &Call) -> Result<Answer, S3Error> {
     check_credential(&key.credential)?;
     key.owner = Some(owner).filter(|owner| owner != call.root());
     let (credential, expires_ms) = (key.credential.clone(), key.expires_ms);
-    let (key, replaces) = (Box::new(key), None);
-    call.change(IdentityChange::SetKey { key, replaces })
-        .await?;
+    set(key, None, call).await?;
     call.secret_answer(&json!({ "credentials": Credentials {
         access_key: &credential.access_key,
         secret_key: &credential.secret_key,
@@ -197,10 +197,21 @@ pub(crate) async fn update(name: &str, call: &Call) -> Result<Answer, S3Error> {
         let say = asker.say(&call.state, &Resource::Service)?;
         asker.unless_denied(&say, action, &Resource::Service, &Context::default())?;
     }
-    let key = Box::new(key);
-    call.change(IdentityChange::SetKey { key, replaces })
-        .await?;
+    set(key, replaces, call).await?;
     Ok(nothing())
+}
+
+/// Any user may make keys of their own. They leave room for operators to take rights away.
+async fn set(key: ProgramKey, replaces: Option<u64>, call: &Call) -> Result<(), S3Error> {
+    let identities = &call.state.identities;
+    let is_own = key.owner.as_deref() == Some(call.owner());
+    let known = identities.keys.get(&key.credential.access_key);
+    let grows = known.is_none_or(|known| key.stored_len() > known.stored_len());
+    if is_own && grows && identities.room() < ROOM_KEPT {
+        return Err(of_ledger(&Refusal::Full.into()));
+    }
+    let key = Box::new(key);
+    call.change(IdentityChange::SetKey { key, replaces }).await
 }
 
 pub(crate) async fn remove(name: String, call: &Call) -> Result<Answer, S3Error> {

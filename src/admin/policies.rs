@@ -14,8 +14,6 @@ use crate::call::{Answer, Call, answer, done, json, time};
 use crate::ldap::DistinguishedName;
 use crate::op::{Detail, Entities, Realm};
 
-/// The longest policy, in bytes, as for those of buckets.
-const POLICY_MAX: usize = 20 << 10;
 const NAME_LEN_MAX: usize = 128;
 
 /// Whether a policy or group can have this name: lists of names have commas in between.
@@ -35,7 +33,7 @@ pub(crate) async fn add(name: String, call: &Call) -> Result<Answer, S3Error> {
 
 pub(crate) async fn put(name: String, text: String, call: &Call) -> Result<(), S3Error> {
     check_name(&name)?;
-    if text.len() > POLICY_MAX {
+    if text.len() > Policy::LEN_MAX {
         return Err(ErrorCode::PolicyTooLarge.into());
     }
     let malformed = |error: auth::Malformed| {

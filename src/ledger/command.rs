@@ -9,8 +9,10 @@ use crate::buckets::{Encryption, Versioning};
 use crate::credential::Credential;
 use crate::identities::IdentityChange;
 use crate::keys::KeysChange;
+use crate::refusal::Refusal;
 use crate::settings::SettingsChange;
 use crate::state::DriveSeat;
+use crate::wire::MESSAGE_LEN_MAX;
 
 /// A change of intent, as it stands in the log. Variants are only ever added: an entry written
 /// by an older release must always be readable.
@@ -158,6 +160,14 @@ pub enum Command {
         /// The change.
         command: Box<Command>,
     },
+}
+
+impl Command {
+    /// Fails for one that fits no message. The log would take it, and nothing behind it for good.
+    pub(crate) fn check_len(&self) -> Result<(), Refusal> {
+        let fits = serde_json::to_vec(self).is_ok_and(|text| text.len() <= MESSAGE_LEN_MAX);
+        fits.then_some(()).ok_or(Refusal::Full)
+    }
 }
 
 /// A change of which pools there are, or of what is where. Variants are only ever added.

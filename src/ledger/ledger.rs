@@ -265,6 +265,7 @@ impl Ledger {
 
     async fn make(&self, command: Command) -> Result<Epoch, ProposeError> {
         let unavailable = |text: &str| ProposeError::Unavailable(text.to_owned());
+        command.check_len()?;
         let made = async {
             if self.is_alone() {
                 let applied = self.write(command).await?;

@@ -67,6 +67,15 @@ async fn what_was_proposed_is_there_after_a_crash_of_all_drives() {
 }
 
 #[tokio::test]
+async fn a_command_that_is_too_long_is_refused_before_the_log_takes_it() {
+    let (twins, secret) = (twins(3), ClusterSecret::make().unwrap());
+    let ledger = open(&twins, &secret).await.unwrap();
+    let long = ledger.propose(create(&"x".repeat(4 << 20))).await;
+    assert!(matches!(long, Err(ProposeError::Refused(Refusal::Full))));
+    ledger.propose(create("short")).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_compacted_ledger_is_whole() {
     let (twins, secret) = (twins(3), ClusterSecret::make().unwrap());
     let ledger = open(&twins, &secret).await.unwrap();
