@@ -115,6 +115,8 @@ def no_request_fails_when_an_operator_restarts_all_nodes(lab, plan):
     processes, before = [node.process.pid for node in lab.nodes], starts()
     with load:
         admin(lab.nodes[1]).service_restart()
+        again = lab.nodes[1].signed("POST", "/minio/admin/v3/service", query="action=restart&type=2")[2]
+        equal(b"being restarted already" in again, True, f"a second restart meanwhile: {again}")
         soon("all were restarted", lambda: all(now > then for now, then in zip(starts(), before)), 60 * len(lab.nodes))
     print(f"       {load.finish()}", flush=True)
     equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")

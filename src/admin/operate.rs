@@ -30,7 +30,12 @@ pub(crate) async fn service(
             nodes.map(|node| json!({ "host": node.address })).collect()
         }
         Reply::Nothing | Reply::Nodes => {
-            let told = call.deployment.service(action).await.into_iter();
+            let told = call.deployment.service(action).await;
+            if let Some(Err(why)) = told.values().min_by_key(|done| done.is_err()) {
+                // No node does it.
+                return Err(S3Error::new(ErrorCode::OperationAborted, why.clone()));
+            }
+            let told = told.into_iter();
             told.map(|(node, done)| match done {
                 Ok(()) => json!({ "host": node }),
                 Err(why) => json!({ "host": node, "err": why }),

@@ -40,6 +40,8 @@ pub(crate) enum Request {
     Service(ServiceAction),
     /// How all of it looks from this node.
     State,
+    /// Whether this node restarts the others.
+    Rolls,
     /// The keys that clients change through this node.
     Busy,
     /// Something about what is healed through this node.
@@ -220,6 +222,7 @@ impl Clerk {
                 Ok(Vec::new())
             }
             Request::State => json(&self.node.state()),
+            Request::Rolls => json(&self.node.reins.rolls.try_lock().is_err()),
             Request::Busy => json(&self.node.busy()),
         }
     }

@@ -24,7 +24,7 @@ use crate::form::Set;
 use crate::homes;
 use crate::operator::Request;
 use crate::outbox::Outboxes;
-use crate::restart::restart_all;
+use crate::restart;
 use crate::seat::Seat;
 use crate::this_node::{self, ThisNode};
 
@@ -263,22 +263,36 @@ impl Deployment for Overview {
         let addresses = self.addresses();
         Box::pin(async move {
             let address = |node| addresses.get(&node).cloned().unwrap_or_default();
-            let me = (address(node.formed.me), Ok(()));
+            let me = node.formed.me;
             if action == ServiceAction::Restart {
                 let others = colleagues.iter().flat_map(Colleagues::others);
-                let told = others.map(|other| (address(other.node), Ok(())));
-                let told = told.chain([me]).collect();
-                tokio::spawn(restart_all(colleagues, node));
-                return told;
+                let all: Vec<NodeId> = others.map(|other| other.node).chain([me]).collect();
+                let begun = restart::begin(colleagues, node).await;
+                return all
+                    .into_iter()
+                    .map(|node| (address(node), begun.clone()))
+                    .collect();
             }
-            let others = match &colleagues {
-                Some(colleagues) => colleagues.ask_all(&Request::Service(action)).await,
-                None => Vec::new(),
-            };
+            let mut told = BTreeMap::from([(me, Ok(()))]);
+            if let Some(colleagues) = &colleagues {
+                let others = colleagues.ask_all(&Request::Service(action)).await;
+                told.extend(
+                    others
+                        .into_iter()
+                        .map(|(node, answer)| (node, answer.map(drop))),
+                );
+            }
             node.reins.pull(action);
-            let told = others.into_iter();
-            let told = told.map(|(node, answer)| (address(node), answer.map(drop)));
-            told.chain([me]).collect()
+            for node in addresses
+                .keys()
+                .filter(|_| action == ServiceAction::Unfreeze)
+            {
+                let unheard = || Err("it is not heard, and may be frozen still".to_owned());
+                told.entry(*node).or_insert_with(unheard);
+            }
+            told.into_iter()
+                .map(|(node, done)| (address(node), done))
+                .collect()
         })
     }
 

@@ -1,5 +1,6 @@
 //! Restarting all nodes, one after another, so that clients go on.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,21 +18,47 @@ const BACK_WITHIN: Duration = Duration::from_secs(120);
 const WHOLE_WITHIN: Duration = Duration::from_secs(24 * 3600);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Restarts the others, and then this node. Ends with the first that does not come back.
-pub(crate) async fn restart_all(colleagues: Option<Colleagues>, node: Arc<ThisNode>) {
+/// Begins to restart the others, and then this node, unless some node does so already: two nodes would be down at once.
+pub(crate) async fn begin(
+    colleagues: Option<Colleagues>,
+    node: Arc<ThisNode>,
+) -> Result<(), String> {
+    let under_way =
+        || "all nodes are being restarted already: ask again when that is over".to_owned();
+    let rolls = Arc::clone(&node.reins.rolls).try_lock_owned();
+    let rolls = rolls.map_err(|_| under_way())?;
+    if let Some(colleagues) = &colleagues {
+        let mut told = colleagues.ask_all(&Request::Rolls).await.into_iter();
+        if told.any(|(_, answer)| answer.is_ok_and(|answer| answer == b"true")) {
+            return Err(under_way());
+        }
+    }
+    tokio::spawn(async move {
+        if restart_others(colleagues, &node).await {
+            node.reins.pull(ServiceAction::Restart);
+            // It is not over before this process is.
+            pending::<()>().await;
+        }
+        drop(rolls);
+    });
+    Ok(())
+}
+
+/// Restarts the other nodes. Ends with the first that does not come back, and says whether all did.
+async fn restart_others(colleagues: Option<Colleagues>, node: &ThisNode) -> bool {
     if let Some(colleagues) = colleagues {
         // Whoever asks right after a start, or after another restart, has all wait for what that left to do.
         let all = (node.state().0, true);
-        let _ = timeout(BACK_WITHIN, settled(&colleagues, &node, all)).await;
-        let before = state(&colleagues, &node).await;
+        let _ = timeout(BACK_WITHIN, settled(&colleagues, node, all)).await;
+        let before = state(&colleagues, node).await;
         for member in colleagues.others() {
-            if let Err(why) = restart(&colleagues, &node, &member, before).await {
+            if let Err(why) = restart(&colleagues, node, &member, before).await {
                 tracing::error!(node = %member.node, why, "a node was not restarted well: those after it are not restarted");
-                return;
+                return false;
             }
         }
     }
-    node.reins.pull(ServiceAction::Restart);
+    true
 }
 
 /// Restarts another node, and waits until all are as they were before.

@@ -18,6 +18,8 @@ pub(crate) struct Reins {
     stop: Notify,
     again: AtomicBool,
     frozen: watch::Sender<bool>,
+    /// Held while this node restarts the others.
+    pub(crate) rolls: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Reins {
