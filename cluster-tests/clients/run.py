@@ -18,6 +18,7 @@ import admin_checks  # noqa: E402,F401
 import attack_checks  # noqa: E402,F401
 import auth_checks  # noqa: E402,F401
 import aws_checks  # noqa: E402,F401
+import careful_checks  # noqa: E402,F401
 import certs_checks  # noqa: E402,F401
 import client_checks  # noqa: E402,F401
 import config_checks  # noqa: E402,F401

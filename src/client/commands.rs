@@ -188,6 +188,14 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether it changes one thing after the other, and must not end because nobody reads of that.
+    pub(crate) fn works_through(&self) -> bool {
+        matches!(
+            self,
+            Self::Cp(_) | Self::Mv(_) | Self::Mirror(_) | Self::Rm(_) | Self::Mb(_) | Self::Rb(_)
+        )
+    }
+
     pub(crate) async fn run(self, mut session: Session) -> Result<(), Error> {
         match self {
             Self::Alias(word) | Self::Config(alias::OldWord::Host(word)) => {

@@ -1,11 +1,10 @@
 //! Copies things from anywhere to anywhere, several at the same time.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
 use auth::encoded;
@@ -22,8 +21,10 @@ use crate::error::Error;
 use crate::flow::{Flow, Object, PIECE_LEN};
 use crate::list::Found;
 use crate::memory::Memory;
+use crate::moving::Source;
 use crate::place::{Place, Remote, utf8};
 use crate::preserved::{self, Preserved};
+use crate::save::save;
 use crate::say::size;
 use crate::session::{Session, Thing};
 use crate::sum::ALGORITHM;
@@ -96,6 +97,8 @@ pub(crate) struct Copier {
     count: AtomicUsize,
     done: AtomicU64,
     failed: AtomicUsize,
+    /// Whether one failed that was begun.
+    broke: AtomicBool,
 }
 
 /// Copies that were begun.
@@ -120,6 +123,7 @@ impl Copies {
             count: AtomicUsize::new(0),
             done: AtomicU64::new(0),
             failed: AtomicUsize::new(0),
+            broke: AtomicBool::new(false),
         };
         Self {
             copier: Arc::new(copier),
@@ -147,6 +151,7 @@ impl Copies {
         copier.meter.inc_length(len);
         self.running.spawn(async move {
             if let Err(error) = copier.copy(from, &to, len).await {
+                copier.broke.store(true, Relaxed);
                 copier.fail(&error);
             }
         });
@@ -165,9 +170,15 @@ impl Copies {
         )
     }
 
+    /// Waits for all that were begun. Whether they were made, since this was asked last.
+    pub(crate) async fn went_well(&mut self) -> bool {
+        while self.running.join_next().await.is_some() {}
+        !self.copier.broke.swap(false, Relaxed)
+    }
+
     /// Waits for all of them. Fails if one did.
     pub(crate) async fn finish(mut self) -> Result<(), Error> {
-        while self.running.join_next().await.is_some() {}
+        self.went_well().await;
         let copier = self.copier;
         copier.meter.finish_and_clear();
         let (total, done) = (copier.total.load(Relaxed), copier.done.load(Relaxed));
@@ -223,11 +234,10 @@ impl Copier {
         if let Place::Remote(to) = to {
             self.manner.parts.must_hold(len, to)?;
         }
-        if self.manner.moves && self.is_itself(&from, to)? {
-            return Err(Error::Usage(format!(
-                "`{to}` cannot be moved onto itself; use cp"
-            )));
-        }
+        let moved = match self.manner.moves {
+            true => Some(Source::of(&self.session, &from, to).await?),
+            false => None,
+        };
         let _turn = match len > PIECE_LEN {
             true => self.large.acquire().await.ok(),
             false => None,
@@ -244,8 +254,8 @@ impl Copier {
             }
             Thing::Folder => return Ok(()),
         };
-        if self.manner.moves {
-            self.remove(&source).await?;
+        if let Some(moved) = moved {
+            moved.remove().await?;
         }
         self.done.fetch_add(len, Relaxed);
         let (total, count) = (self.total.load(Relaxed), self.count.load(Relaxed));
@@ -263,34 +273,6 @@ impl Copier {
         }
     }
 
-    /// Whether the copy would be what a move removes.
-    fn is_itself(&self, from: &Thing, to: &Place) -> Result<bool, Error> {
-        Ok(match (from, to) {
-            (Thing::File(from, _), Place::Local(to)) => fs::canonicalize(to)
-                .is_ok_and(|to| fs::canonicalize(from).is_ok_and(|from| from == to)),
-            (Thing::Object(from), Place::Remote(to)) => {
-                let url = self.session.server(&to.alias)?.url();
-                (from.server.url(), &from.remote.bucket, &from.remote.key)
-                    == (url, &to.bucket, &to.key)
-            }
-            _ => false,
-        })
-    }
-
-    async fn remove(&self, source: &Place) -> Result<(), Error> {
-        match source {
-            Place::Local(path) => fs::remove_file(path).map_err(Error::file(path)),
-            Place::Remote(remote) => {
-                let ask = Ask::new(Method::DELETE, &remote.bucket, &remote.key);
-                self.session
-                    .server(&remote.alias)?
-                    .ask(&ask)
-                    .await
-                    .map(drop)
-            }
-        }
-    }
-
     async fn copy_file(&self, path: &Path, found: &Found, to: &Place) -> Result<(), Error> {
         let flow = Flow::of_file(path, 0..found.size)?;
         let kept = match self.manner.preserves {
@@ -298,7 +280,7 @@ impl Copier {
             false => Preserved::default(),
         };
         let remote = match to {
-            Place::Local(to) => return self.save(flow, to, &kept).await,
+            Place::Local(to) => return save(flow, to, &kept, self.manner.moves).await,
             Place::Remote(remote) => remote,
         };
         let kind = mime_guess::from_path(path).first_or_octet_stream();
@@ -356,7 +338,7 @@ impl Copier {
                     false => Preserved::default(),
                 };
                 let flow = object.flow(Some(self.meter.clone())).await?;
-                return self.save(flow, to, &kept).await;
+                return save(flow, to, &kept, self.manner.moves).await;
             }
             Place::Remote(remote) => remote,
         };
@@ -411,40 +393,6 @@ impl Copier {
         }
         copy_whole(&object, &upload).await
     }
-
-    /// Writes a file. It appears when it is whole.
-    async fn save(&self, mut flow: Flow, path: &Path, kept: &Preserved) -> Result<(), Error> {
-        if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
-            // An object that stands for an empty folder.
-            return fs::create_dir_all(path).map_err(Error::file(path));
-        }
-        let parent = path.parent().filter(|parent| *parent != Path::new(""));
-        if let Some(parent) = parent {
-            fs::create_dir_all(parent).map_err(Error::file(parent))?;
-        }
-        let mut part = path.as_os_str().to_owned();
-        part.push(format!(".{}.part", std::process::id()));
-        let part = PathBuf::from(part);
-        let saved = async {
-            let mut file = File::create(&part).map_err(Error::file(&part))?;
-            // What is private is so from its first byte.
-            kept.restore(&file).map_err(Error::file(&part))?;
-            while let Some(bytes) = flow.next().await? {
-                file.write_all(&bytes).map_err(Error::file(&part))?;
-            }
-            kept.restore(&file).map_err(Error::file(&part))?;
-            if self.manner.moves {
-                // Soon it is nowhere else.
-                file.sync_all().map_err(Error::file(&part))?;
-            }
-            fs::rename(&part, path).map_err(Error::file(path))
-        };
-        let saved = saved.await;
-        if saved.is_err() {
-            let _ = fs::remove_file(&part);
-        }
-        saved
-    }
 }
 
 /// What a server is told of an object that it is to copy.
@@ -471,7 +419,13 @@ fn value(text: &str) -> Result<HeaderValue, Error> {
 async fn copy_whole(object: &Object, upload: &Upload) -> Result<(), Error> {
     let ask = Ask::new(Method::PUT, &upload.to.bucket, &upload.to.key);
     let ask = ask.headers(&upload.headers).headers(&source(object)?);
-    upload.server.ask(&ask).await.map(drop)
+    // The answer to a long one begins before it is done.
+    upload
+        .server
+        .ask(&ask)
+        .await?
+        .document("CopyObjectResult")
+        .map(drop)
 }
 
 /// The same for what is large.

@@ -1,6 +1,6 @@
 //! Bytes on their way from a file, an object or a pipe, piece by piece and read ahead.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead, Read, StdinLock, stdin};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -86,6 +86,12 @@ impl Flow {
 
     /// What a file holds there.
     pub(crate) fn of_file(path: &Path, range: Range<u64>) -> Result<Self, Error> {
+        if fs::metadata(path).is_ok_and(|about| !about.is_file()) {
+            let path = path.display();
+            return Err(Error::Usage(format!(
+                "`{path}` is no file, and its length not known: use pipe"
+            )));
+        }
         let file = Arc::new(File::open(path).map_err(Error::file(path))?);
         let path: Arc<Path> = path.into();
         let name = path.display().to_string();

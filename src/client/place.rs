@@ -52,6 +52,30 @@ impl Place {
         }
     }
 
+    /// Fails for a file of its list that lies behind a link: these are followed to read, and not to remove.
+    pub(crate) fn check_unlinked(&self, name: &str) -> Result<(), Error> {
+        let Self::Local(top) = self else {
+            return Ok(());
+        };
+        let mut folders = name.match_indices('/').filter_map(|(at, _)| name.get(..at));
+        match folders.any(|folder| top.join(folder).is_symlink()) {
+            true => Err(Error::Usage(format!(
+                "`{}` lies behind a link, and stays",
+                top.join(name).display()
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Where something of another folder's list is copied to. The object that stands for that folder itself has no name, and no
+    /// place in a directory or at the top of a bucket.
+    pub(crate) fn of_listed(&self, name: &str) -> Result<Option<Self>, Error> {
+        let has_key = matches!(self, Self::Remote(remote) if !remote.key.is_empty());
+        (has_key || !name.is_empty())
+            .then(|| self.join(name))
+            .transpose()
+    }
+
     /// Something below it. Fails for a key that would be a file elsewhere: whoever fills a bucket chooses its keys.
     pub(crate) fn join(&self, name: &str) -> Result<Self, Error> {
         match self {

@@ -86,7 +86,7 @@ pub fn run(arguments: &[OsString], variables: &BTreeMap<String, String>) -> Exit
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    let say = say(&line.common, variables);
+    let say = say(&line, variables);
     let done = session(&program, &line.common, say, variables)
         .and_then(|session| Runtime::new()?.block_on(line.command.run(session)));
     match done {
@@ -108,8 +108,9 @@ fn is_on(variables: &BTreeMap<String, String>, name: &str) -> bool {
     matches!(value, Some("1" | "on" | "true" | "yes"))
 }
 
-fn say(common: &Common, variables: &BTreeMap<String, String>) -> Say {
+fn say(Line { command, common }: &Line, variables: &BTreeMap<String, String>) -> Say {
     Say {
+        aside: command.works_through(),
         json: common.json || is_on(variables, "MC_JSON"),
         quiet: common.quiet || is_on(variables, "MC_QUIET"),
         plain: common.no_color

@@ -1,7 +1,7 @@
 //! What is printed: lines for people, or JSON for programs.
 
 use std::fmt::Display;
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 
 use serde_json::Value;
 use types::Timestamp;
@@ -17,6 +17,8 @@ pub(crate) struct Say {
     pub(crate) quiet: bool,
     /// No colors, wherever it is printed.
     pub(crate) plain: bool,
+    /// What is printed only tells of work, which goes on when nobody reads any more.
+    pub(crate) aside: bool,
 }
 
 impl Say {
@@ -33,7 +35,10 @@ impl Say {
 
     /// Prints what is the same for all.
     pub(crate) fn line(self, line: impl Display) -> Result<(), Error> {
-        Ok(writeln!(stdout().lock(), "{line}")?)
+        match writeln!(stdout().lock(), "{line}") {
+            Err(error) if self.aside && error.kind() == ErrorKind::BrokenPipe => Ok(()),
+            written => Ok(written?),
+        }
     }
 
     /// Says that something failed, while the rest goes on.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{PathBuf, absolute};
+use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -30,6 +30,7 @@ pub(crate) struct Session {
 }
 
 /// What is at a place.
+#[derive(Clone)]
 pub(crate) enum Thing {
     File(PathBuf, Found),
     Object(Object),
@@ -104,6 +105,19 @@ impl Session {
             at.bucket,
             at.key
         ))
+    }
+
+    /// Whether a place is a folder or lies in it, as far as can be told: wherever links to directories lead.
+    pub(crate) fn holds(&self, folder: &Place, place: &Place) -> Result<bool, Error> {
+        let (folder, place) = match (folder, place) {
+            (Place::Local(folder), Place::Local(place)) => {
+                return Ok(real(place)?.starts_with(real(folder)?));
+            }
+            (Place::Remote(_), Place::Remote(_)) => (self.url(folder)?, self.url(place)?),
+            _ => return Ok(false),
+        };
+        let rest = place.strip_prefix(folder.trim_end_matches('/'));
+        Ok(rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
     }
 
     /// What is there. A name with a slash at its end is a folder, whether there is anything in it or not.
@@ -227,6 +241,15 @@ impl Session {
             }
         })
     }
+}
+
+/// A whole path without links to directories. Its end need not be there.
+fn real(path: &Path) -> Result<PathBuf, Error> {
+    let path = absolute(path).map_err(Error::file(path))?;
+    let there = path.ancestors().find(|above| above.is_dir());
+    let there = there.unwrap_or(Path::new("/"));
+    let real = fs::canonicalize(there).map_err(Error::file(there))?;
+    Ok(real.join(path.strip_prefix(there).unwrap_or(&path)))
 }
 
 fn no_past(file: &Place) -> Error {

@@ -1,5 +1,6 @@
 //! `cp` and `mv`: from anywhere to anywhere.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::commands::find::bytes;
 use crate::commands::{Age, When};
 use crate::copy::{Copies, Manner, WHOLE_LEN_MAX};
 use crate::error::Error;
-use crate::list::{Depth, Of, Pages};
+use crate::flow::Object;
+use crate::list::{Depth, Found, Of, Pages};
 use crate::place::{Place, last_name};
 use crate::server::now;
 use crate::session::{Session, Thing};
@@ -176,35 +178,45 @@ impl Cp {
             parts: self.split.parts(),
             ..self.how.manner()?
         };
-        let mut copies = Copies::new(session, manner);
+        let mut task = Task {
+            session,
+            copies: Copies::new(session, manner),
+            taken: (moves && self.paths.len() > 1).then(BTreeSet::new),
+            moves,
+        };
         for path in &self.paths {
-            if let Err(error) = self.add(session, &mut copies, path, &target, folder).await {
-                copies.fail(&error);
+            if let Err(error) = self.add(&mut task, path, &target, folder).await {
+                task.copies.fail(&error);
             }
         }
-        copies.finish().await
+        task.copies.finish().await
     }
 
     /// Copies all that a path names.
     async fn add(
         &self,
-        session: &Session,
-        copies: &mut Copies,
+        task: &mut Task<'_>,
         path: &str,
         target: &Place,
         folder: bool,
     ) -> Result<(), Error> {
+        let (session, now) = (task.session, now());
         let source = session.place(path);
         let (version, of) = (self.version_id.as_deref(), self.when.of());
         let thing = session.look_for_one(&source, version, of).await?;
-        if !matches!(thing, Thing::Folder) {
+        if let Thing::File(_, found) | Thing::Object(Object { found, .. }) = &thing {
             let to = if folder {
                 target.join(last_name(path))?
             } else {
                 target.clone()
             };
-            copies.add(thing, to).await;
-            return Ok(());
+            if self.age.fits(found.modified, now) {
+                task.add(thing, to).await?;
+            }
+            // A key may begin other keys, too.
+            if !self.recursive || !is_folder(session, &source).await {
+                return Ok(());
+            }
         }
         if !self.recursive {
             return Err(Error::Usage(format!(
@@ -217,17 +229,59 @@ impl Cp {
             false => target.join(last_name(path))?,
         };
         let mut list = session.list_of(&source, of, Depth::Everything)?;
-        let now = now();
         while let Some(found) = list.next().await? {
-            if !self.age.fits(found.modified, now) {
-                continue;
-            }
-            match target.join(&found.name) {
-                Ok(to) => copies.add(session.listed(&source, found)?, to).await,
-                Err(error) => copies.fail(&error),
+            if self.age.fits(found.modified, now)
+                && let Err(error) = task.add_listed(found, &source, &target).await
+            {
+                task.copies.fail(&error);
             }
         }
         Ok(())
+    }
+}
+
+/// The copies of one command.
+struct Task<'a> {
+    session: &'a Session,
+    copies: Copies,
+    moves: bool,
+    /// The targets so far, where two things that are moved could have the same.
+    taken: Option<BTreeSet<String>>,
+}
+
+impl Task<'_> {
+    async fn add(&mut self, from: Thing, to: Place) -> Result<(), Error> {
+        if let Some(taken) = &mut self.taken
+            && !taken.insert(to.to_string())
+        {
+            return Err(Error::Usage(format!(
+                "two things cannot be moved to `{to}`: one of them stays"
+            )));
+        }
+        self.copies.add(from, to).await;
+        Ok(())
+    }
+
+    /// Copies something of a folder's list.
+    async fn add_listed(
+        &mut self,
+        found: Found,
+        source: &Place,
+        target: &Place,
+    ) -> Result<(), Error> {
+        let Some(to) = target.of_listed(&found.name)? else {
+            return Ok(());
+        };
+        if self.moves {
+            source.check_unlinked(&found.name)?;
+            // A key may be called like a folder.
+            if self.session.holds(source, &to)? && !self.session.holds(&to, source)? {
+                return Err(Error::Usage(format!(
+                    "`{to}` lies in `{source}`, which cannot be moved onto itself"
+                )));
+            }
+        }
+        self.add(self.session.listed(source, found)?, to).await
     }
 }
 

@@ -183,7 +183,7 @@ impl Find {
             && self
                 .ignore
                 .as_deref()
-                .is_none_or(|pattern| !matches(pattern, name))
+                .is_none_or(|pattern| !matches(pattern, name) && !matches(pattern, &found.name))
             && self.larger.is_none_or(|least| found.size > least)
             && self.smaller.is_none_or(|most| found.size < most)
             && self

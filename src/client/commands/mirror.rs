@@ -58,9 +58,9 @@ pub(crate) struct Mirror {
     /// Failures that may pass are tried again, whether this is said or not.
     #[arg(long = "retry")]
     _retry: bool,
-    /// A copy that fails stops no other one, whether this is said or not.
-    #[arg(long = "skip-errors")]
-    _skip_errors: bool,
+    /// Remove even if copies have failed. None of these stops another one, whether this is said or not.
+    #[arg(long)]
+    skip_errors: bool,
     /// ALIAS, ALIAS/BUCKET/FOLDER, or a directory.
     pub(super) source: String,
     /// The same.
@@ -84,6 +84,11 @@ impl Mirror {
 
     async fn pass(&self, session: &Arc<Session>) -> Result<(), Error> {
         let (source, target) = (session.place(&self.source), session.place(&self.target));
+        if self.remove && (session.holds(&source, &target)? || session.holds(&target, &source)?) {
+            return Err(Error::Usage(format!(
+                "one of `{source}` and `{target}` lies in the other: leave out --remove"
+            )));
+        }
         let manner = Manner {
             summary: self.summary,
             ..self.how.manner()?
@@ -123,7 +128,7 @@ impl Mirror {
     ) -> Result<(), Error> {
         let first = session.list(source, Depth::Everything)?;
         let mut both = Both::new(first, self.target(session, target).await?);
-        let (mut extra, now) = (Vec::new(), now());
+        let (mut extra, mut is_empty, now) = (Vec::new(), true, now());
         loop {
             let (found, there) = match both.next().await? {
                 (None, None) => break,
@@ -135,6 +140,7 @@ impl Mirror {
                 }
                 (Some(found), there) => (found, there),
             };
+            is_empty = false;
             let same = there.as_ref().is_some_and(|there| !differs(&found, there));
             if same || self.leaves_out(&found) || !self.age.fits(found.modified, now) {
                 continue;
@@ -145,9 +151,10 @@ impl Mirror {
             {
                 continue;
             }
-            let to = match target.join(&found.name) {
-                Ok(to) if there.is_none() || self.overwrite => to,
-                Ok(to) => {
+            let to = match target.of_listed(&found.name) {
+                Ok(None) => continue,
+                Ok(Some(to)) if there.is_none() || self.overwrite => to,
+                Ok(Some(to)) => {
                     copies.fail(&Error::Usage(format!(
                         "`{to}` is there already and differs: add --overwrite"
                     )));
@@ -169,7 +176,43 @@ impl Mirror {
             }
             copies.add(session.listed(source, found)?, to).await;
         }
+        let extra = self
+            .removable(copies, (source, target), extra, is_empty)
+            .await;
         self.remove_all(session, copies, target, extra).await
+    }
+
+    /// Those of the names that only the target has of which it is sure that they are to go. Why others stay is told.
+    async fn removable(
+        &self,
+        copies: &mut Copies,
+        (source, target): (&Place, &Place),
+        mut extra: Vec<String>,
+        is_empty: bool,
+    ) -> Vec<String> {
+        if extra.is_empty() {
+            return extra;
+        }
+        let is_prefix = matches!(source, Place::Remote(remote) if !remote.key.is_empty());
+        let doubt = match copies.went_well().await || self.skip_errors {
+            // What was renamed would be nowhere.
+            false => Some("not all was copied, and --skip-errors is not said".to_owned()),
+            true => {
+                (is_empty && is_prefix && !self.watch).then(|| format!("there is no `{source}`"))
+            }
+        };
+        if let Some(doubt) = doubt {
+            copies.fail(&Error::Usage(format!(
+                "nothing is removed from `{target}`: {doubt}"
+            )));
+            return Vec::new();
+        }
+        let check = |name: &str| {
+            target.check_unlinked(name)?;
+            check_no_loose_link(source, name)
+        };
+        extra.retain(|name| check(name).inspect_err(|error| copies.fail(error)).is_ok());
+        extra
     }
 
     fn leaves_out(&self, found: &Found) -> bool {
@@ -245,6 +288,20 @@ impl Mirror {
             removed(name)?;
         }
         Ok(())
+    }
+}
+
+/// Fails if a directory lacks a name because a link on the way leads nowhere, as that to a disk does which is not mounted.
+fn check_no_loose_link(source: &Place, name: &str) -> Result<(), Error> {
+    let Ok(Place::Local(path)) = source.join(name) else {
+        return Ok(());
+    };
+    match path.ancestors().find(|it| it.is_symlink() && !it.exists()) {
+        Some(link) => Err(Error::Usage(format!(
+            "`{}` leads nowhere: the copy of `{name}` stays",
+            link.display()
+        ))),
+        None => Ok(()),
     }
 }
 
