@@ -1,6 +1,7 @@
 """What the server says of itself: logs without secrets, ids that lead to requests, metrics that are true."""
 
 import base64
+import contextlib
 import hashlib
 import hmac
 import json
@@ -9,7 +10,8 @@ import shutil
 import subprocess
 import time
 
-from harness import BINARY, MIB, NO_RETRIES, PASSWORD, USER, Server, body, check, equal, free_port, sign
+from botocore.exceptions import BotoCoreError
+from harness import BINARY, MIB, NO_RETRIES, PASSWORD, USER, Server, body, check, equal, free_port, shard_files, sign, soon
 
 
 def lines(server):
@@ -120,3 +122,19 @@ def a_second_server_on_the_same_drives_is_refused():
         line = f"sarsen: pool 0, set 0: 0 of 4 drives can be used, and reading needs 2 ({first}: in use by another process)\n"
         equal((done.returncode, done.stdout, done.stderr), (1, "", line), "the second server")
         equal(server.client().list_buckets()["Buckets"], [], "the first goes on")
+
+
+@check
+def metrics_say_what_buckets_hold_and_count_a_download_that_breaks_off():
+    with Server() as server:
+        s3, bucket = server.client(**NO_RETRIES), server.bucket()
+        s3.put_object(Bucket=bucket, Key="k", Body=body("long", 24 * MIB))
+        soon("it is counted", lambda: metrics(server).get(("minio_cluster_usage_total_bytes", "")) == 24 * MIB, 40)
+        equal(metrics(server, "bucket")["minio_bucket_usage_object_total", f'bucket="{bucket}"'], 1, "objects")
+        for path, size in shard_files(*server.drives).items():
+            with open(path, "r+b") as file:
+                file.seek(size - 100)
+                file.write(bytes(50))
+        with contextlib.suppress(BotoCoreError):
+            s3.get_object(Bucket=bucket, Key="k")["Body"].read()
+        equal(metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "errors")

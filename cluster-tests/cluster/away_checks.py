@@ -258,6 +258,25 @@ def all_nodes_rebuild_the_shard_files_that_one_drive_lost(lab):
 
 
 @check
+@needs(3)
+def any_node_tells_of_an_object_that_is_lost(lab):
+    """A scraper behind a balancer meets any of them, and one counts the object."""
+    s3, drives = lab.nodes[0].client(**IMPATIENT), [drive for node in lab.nodes for drive in node.drives]
+    lab.healed()
+    at, others = {"Bucket": lab.nodes[0].bucket(), "Key": "k"}, set(shard_files(*drives))
+    s3.put_object(Body=body("lost", MIB), **at)
+    lab.healed()
+    for path in set(shard_files(*drives)) - others:
+        with open(path, "r+b") as file:
+            file.seek(5000)
+            file.write(bytes(50))
+    refused("InternalError", s3.get_object, **at)
+    soon("all say so", lambda: all((node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, 1) for node in lab.nodes), 60)
+    s3.delete_object(**at)
+    lab.healed()
+
+
+@check
 @needs(4)
 def a_replaced_node_starts_without_a_disk_that_is_bad():
     with Lab(disks=True) as lab:

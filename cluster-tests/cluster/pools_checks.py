@@ -155,6 +155,7 @@ def a_decommission_is_cancelled_through_another_node(plan):
         with open_uploads(nodes[0]):
             order(nodes[1], "decommission", 0)
             soon("some slots have left, and some not", lambda: 0 < nodes[2].metric("sarsen_slots_moving") < part, MOVE_SECONDS)
+            soon("keys are counted as they move", lambda: any(node.metric("sarsen_keys_moved_total") for node in nodes), MOVE_SECONDS)
             equal("being emptied" in fares(nodes[2], 0), True, "before it is cancelled")
             order(nodes[2], "cancel", 0)
         all_say(nodes, "Completed")

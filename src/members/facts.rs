@@ -43,6 +43,20 @@ pub struct Facts {
     pub drives: Vec<DriveFact>,
     /// When its public certificate ends, in seconds since 1970.
     pub certificate_ends: Option<u64>,
+    /// How the objects of its slots are.
+    pub heal: HealFact,
+}
+
+/// What a node says of the objects that it counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealFact {
+    /// Whether it has not found all of them whole, or knows of something amiss since.
+    pub amiss: bool,
+    /// How many its last walk could not make whole.
+    pub unhealed: u64,
+    /// How many versions of those have too few good shards.
+    pub lost: u64,
 }
 
 /// What a node says of one of its drives.

@@ -14,6 +14,6 @@ mod sieve;
 mod wire;
 
 pub use error::Error;
-pub use facts::{DriveFact, Facts};
+pub use facts::{DriveFact, Facts, HealFact};
 pub use members::{Member, Members};
 pub use wire::Post;

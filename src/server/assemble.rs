@@ -6,9 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::Served;
 use admin::{Deployment, Ldap, OpenId, Others, Plugin, TokenService};
-use http::Extensions;
 use kms::Keyring;
 use ledger::{Credential, Ledger};
 use members::DriveFact;
@@ -155,7 +153,6 @@ async fn run(config: Config, reins: &Arc<Reins>) -> Result<(), Error> {
     let sources = sources(&config, &begun, &listening, journal)?;
     let port = (listening, certificates.clone());
     let node = this_node(&config, &begun, &chores, (draining, sources), port, reins);
-    let node = Arc::new(node);
     let host = begun.ties.as_ref().map(|ties| &*ties.host);
     desk.open(Arc::clone(&node), host);
     let (front, tuned) = front(&config, &begun, &node, metrics, set_pace);
@@ -196,17 +193,14 @@ fn this_node(
     (draining, sources): (watch::Receiver<bool>, Arc<Sources>),
     (listening, certificates): (Vec<SocketAddr>, Option<Arc<Certificates>>),
     reins: &Arc<Reins>,
-) -> ThisNode {
-    if let (Some(ties), Some(shown)) = (&begun.ties, &certificates) {
-        ties.voice.certificates.get_or_init(|| Arc::clone(shown));
-    }
+) -> Arc<ThisNode> {
     let access = access::Access::new(Arc::clone(&begun.ledger), config.trust.staleness_max);
     let access = Arc::new(access);
     if begun.ties.is_some() {
         let access = Arc::clone(&access);
         tokio::spawn(async move { access.notice_pauses().await });
     }
-    ThisNode {
+    let node = Arc::new(ThisNode {
         access,
         draining,
         listening,
@@ -222,7 +216,11 @@ fn this_node(
         ward: Ward::new(&begun.ledger, &begun.store),
         sources,
         colleagues: begun.ties.as_ref().map(Colleagues::of),
+    });
+    if let Some(ties) = &begun.ties {
+        ties.voice.node.get_or_init(|| Arc::downgrade(&node));
     }
+    node
 }
 
 /// What happens on this node, for those who follow it or keep it.
@@ -338,9 +336,8 @@ fn front(
             &config.limits,
             node.reins.frozen(),
         );
-        let operation = |extensions: &Extensions| extensions.get::<Served>()?.operation;
         let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
-        let front = Front::new(node, metrics, config.metrics, s3, operation);
+        let front = Front::new(node, metrics, config.metrics, s3);
         let inner = Administration::new(admin, tokens, front, watches);
         let origins = config.origins.clone();
         Cors { origins, inner }

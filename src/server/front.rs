@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 
@@ -13,6 +13,7 @@ use crate::config::MetricsAccess;
 use crate::health::{HealthView, Probe, answer};
 use crate::listen::{Caller, Service};
 use crate::metrics::{Facts, Metrics, Section, render};
+use crate::s3_service::operation;
 
 /// What a node knows of itself.
 pub(crate) trait Node: Send + Sync + 'static {
@@ -35,11 +36,7 @@ pub(crate) struct Front<N, S> {
     metrics: Arc<Metrics>,
     access: MetricsAccess,
     inner: S,
-    operation: OperationOf,
 }
-
-/// Tells which operation, such as `PutObject`, an answer of the S3 door belongs to.
-pub(crate) type OperationOf = fn(&Extensions) -> Option<&'static str>;
 
 impl<N: Node, S: Service> Front<N, S> {
     /// Stands in front of `inner`.
@@ -48,14 +45,12 @@ impl<N: Node, S: Service> Front<N, S> {
         metrics: Arc<Metrics>,
         access: MetricsAccess,
         inner: S,
-        operation: OperationOf,
     ) -> Self {
         Self {
             node,
             metrics,
             access,
             inner,
-            operation,
         }
     }
 
@@ -117,7 +112,7 @@ impl<N: Node, S: Service> Service for Front<N, S> {
         }
         let begun = Instant::now();
         let response = self.inner.call(request, caller).await;
-        if let Some(operation) = (self.operation)(response.extensions()) {
+        if let Some(operation) = operation(response.extensions()) {
             self.metrics
                 .called(operation, response.status().as_u16(), begun.elapsed());
         }
@@ -187,6 +182,8 @@ mod tests {
                 health: self.health(),
                 drives,
                 buckets,
+                usage: None,
+                moved: 0,
                 moving,
                 keys: kms::Health::default(),
                 leads: true,
@@ -215,13 +212,7 @@ mod tests {
     }
 
     fn status(access: MetricsAccess, method: &Method, path: &str, token: &str) -> Option<u16> {
-        let front = Front::new(
-            Arc::new(Lone),
-            Arc::new(Metrics::new()),
-            access,
-            Never,
-            |_| None,
-        );
+        let front = Front::new(Arc::new(Lone), Arc::new(Metrics::new()), access, Never);
         let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, HeaderValue::try_from(token).unwrap());
         let caller = Caller {

@@ -14,6 +14,7 @@ use upkeep::{Paces, holdings};
 
 use crate::cluster::clock_ms;
 use crate::colleagues::Colleagues;
+use crate::metrics::{BucketUsage, Usage};
 use crate::operator::Request;
 
 /// How often it is looked whether anything was written since.
@@ -25,6 +26,8 @@ const REST_MIN: Duration = Duration::from_secs(10);
 const QUIET_MS: u64 = 5000;
 /// How often a node that does not count asks the one that does, if buckets have quotas.
 const ASK_EVERY: Duration = Duration::from_secs(5);
+/// And else, for its metrics.
+const ASK_AT_LEAST: Duration = Duration::from_secs(20);
 /// Under which name the drives keep the last one.
 const NAME: &str = "upkeep/inventory";
 
@@ -78,6 +81,20 @@ impl Inventory {
     /// The bytes of all buckets.
     pub(crate) fn all_bytes(&self) -> u64 {
         self.buckets.values().map(|[.., bytes]| *bytes).sum()
+    }
+
+    /// What metrics say of the buckets that there are now.
+    pub(crate) fn usage(&self, state: &State) -> Option<Usage> {
+        let held = self.buckets();
+        let buckets = state.buckets.iter().map(|(name, bucket)| BucketUsage {
+            name: name.clone(),
+            held: held.get(&bucket.id()).copied().unwrap_or_default(),
+            quota: bucket.quota,
+        });
+        (self.counted_ms > 0).then(|| Usage {
+            age: Duration::from_millis(clock_ms().saturating_sub(self.counted_ms)),
+            buckets: buckets.collect(),
+        })
     }
 
     pub(crate) fn buckets(&self) -> BTreeMap<BucketId, Holdings> {
@@ -158,16 +175,19 @@ async fn count(ledger: &Ledger, store: &Store, paces: &Paces) -> Counts {
     counts
 }
 
-/// Hears what was counted from the node that leads, as long as that is another one and a bucket has a quota.
+/// Hears what was counted from the node that leads, as long as that is another one.
 pub(crate) async fn hear(
     ledger: Arc<Ledger>,
     colleagues: Colleagues,
     tell: watch::Sender<Inventory>,
 ) {
     let has_quota = |state: &State| state.buckets.values().any(|bucket| bucket.quota.is_some());
+    let mut due = Instant::now();
     loop {
         let leader = ledger.leader().filter(|_| !ledger.leads());
-        if let Some(leader) = leader.filter(|_| has_quota(&ledger.view())) {
+        if let Some(leader) = leader.filter(|_| due <= Instant::now() || has_quota(&ledger.view()))
+        {
+            due = Instant::now() + ASK_AT_LEAST;
             let told = colleagues.ask(NodeId::new(leader), &Request::Inventory);
             let told = told.await.ok();
             let told = told.and_then(|told| serde_json::from_slice::<Inventory>(&told).ok());

@@ -5,6 +5,7 @@ mod facts;
 mod page;
 mod process;
 mod render;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +16,7 @@ use crate::demand::Demand;
 
 pub(crate) use facts::{DriveFacts, Facts, HealFacts, Section};
 pub(crate) use render::render;
+pub(crate) use usage::{BucketUsage, Usage};
 
 /// Upper bounds of the classes of times to the first byte, in seconds.
 const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -48,7 +50,6 @@ struct Calls {
     client_errors: u64,
     server_errors: u64,
     ttfb: [u64; TTFB_SECONDS.len()],
-    ttfb_seconds: f64,
 }
 
 impl Metrics {
@@ -76,10 +77,15 @@ impl Metrics {
         calls.all += 1;
         calls.client_errors += u64::from((400..500).contains(&status));
         calls.server_errors += u64::from(status >= 500);
-        calls.ttfb_seconds += seconds;
         for (count, bound) in calls.ttfb.iter_mut().zip(TTFB_SECONDS) {
             *count += u64::from(seconds <= bound);
         }
+    }
+
+    /// An answer that was counted as a success could not be sent to its end, by the server's fault.
+    pub(crate) fn broke_off(&self, api: &'static str) {
+        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        calls.entry(api).or_default().server_errors += 1;
     }
 
     pub(crate) fn began(&self) {

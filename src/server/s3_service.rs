@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use access::Served;
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Extensions, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
@@ -109,23 +110,33 @@ impl Service for S3Service {
             // Whoever can let them go on lives as long as the process.
             let _ = self.frozen.clone().wait_for(|frozen| !frozen).await;
         }
-        match self.turn().await {
-            Some(turn) => {
-                let under_way = self.metrics.demand.begin();
-                let response = self.door.call(request, caller).await;
-                response.map(|body| Admitted {
-                    body,
-                    _turn: Some((turn, under_way)),
-                })
-            }
-            None => Door::slow_down(&request).map(|body| Admitted { body, _turn: None }),
-        }
+        let (turn, response) = match self.turn().await {
+            Some(turn) => (
+                Some((turn, self.metrics.demand.begin())),
+                self.door.call(request, caller).await,
+            ),
+            None => (None, Door::slow_down(&request)),
+        };
+        let operation = operation(response.extensions());
+        response.map(|body| Admitted {
+            body,
+            operation,
+            metrics: Arc::clone(&self.metrics),
+            _turn: turn,
+        })
     }
+}
+
+/// Which operation, such as `PutObject`, an answer of the door belongs to.
+pub(crate) fn operation(answer: &Extensions) -> Option<&'static str> {
+    answer.get::<Served>()?.operation
 }
 
 /// An answer's body, which keeps its turn until it is sent.
 pub(crate) struct Admitted {
     body: AnswerBody,
+    operation: Option<&'static str>,
+    metrics: Arc<Metrics>,
     _turn: Option<(OwnedSemaphorePermit, UnderWay)>,
 }
 
@@ -137,7 +148,11 @@ impl Body for Admitted {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        if let (Poll::Ready(Some(Err(_))), Some(operation)) = (&polled, self.operation) {
+            self.metrics.broke_off(operation);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

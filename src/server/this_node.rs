@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use http::HeaderMap;
 use kms::Keyring;
 use ledger::{Lease, Ledger};
-use members::{DriveFact, Member, Members};
+use members::{DriveFact, HealFact, Member, Members};
 use placement::Classes;
 use store::Store;
 use tokio::sync::watch;
@@ -97,6 +97,33 @@ impl ThisNode {
     fn is_whole(&self) -> bool {
         // What upkeep says is a moment old.
         self.upkeep.healed() && !self.store.is_amiss()
+    }
+
+    /// What it tells the others of the objects that it counts.
+    pub(crate) fn heal(&self) -> HealFact {
+        HealFact {
+            amiss: !self.is_whole(),
+            unhealed: self.upkeep.unhealed(),
+            lost: self.upkeep.lost(),
+        }
+    }
+
+    /// What heal did here, and what is left to it on all nodes: a scraper may ask any, and one that has just come counts nothing.
+    fn heal_facts(&self, others: &[Member]) -> HealFacts {
+        let (counters, upkeep) = (self.store.counters(), &self.upkeep);
+        let all = others.iter().map(|other| other.facts.heal);
+        let all: Vec<HealFact> = all.chain([self.heal()]).collect();
+        let sum = |of: fn(&HealFact) -> u64| all.iter().map(of).fold(0, u64::saturating_add);
+        HealFacts {
+            scanned: upkeep.recounted() + upkeep.scrubbed() + upkeep.hints(),
+            healed: counters.repaired(),
+            failed: sum(|node| node.unhealed),
+            lost: sum(|node| node.lost),
+            bad: counters.bad_shards(),
+            scrubs: upkeep.scrubs(),
+            whole: !all.iter().any(|node| node.amiss),
+            recount: self.progress(),
+        }
     }
 
     /// The keys that clients change through this node.
@@ -193,7 +220,7 @@ impl ThisNode {
                 free_bytes: room(free),
                 free_inodes: room(stats.inodes_free),
                 timeouts: stats.timeouts,
-                errors: stats.corrupt_reads,
+                errors: stats.corrupt_reads + stats.timeouts + seat.returns(),
                 batches: stats.batches,
                 returns: seat.returns(),
             }
@@ -325,36 +352,24 @@ impl Node for ThisNode {
             .flat_map(Colleagues::others)
             .collect();
         let nodes: BTreeSet<_> = self.formed.seats().map(|seat| seat.node()).collect();
-        let (counters, upkeep) = (self.store.counters(), &self.upkeep);
         let state = self.ledger.view();
         let members = self.colleagues.as_ref().map(Colleagues::members);
         Facts {
-            server: self
-                .listening
-                .first()
-                .map(SocketAddr::to_string)
-                .unwrap_or_default(),
+            server: self.sources.scene.node.clone(),
             health: self.health(),
             drives: self.drives(true, &[]),
             other_drives: self.drives(false, &others),
             nodes: (1 + others.len(), nodes.len()),
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
+            usage: self.inventory.borrow().usage(&state),
+            moved: self.store.counters().moved(),
             moving: state.pools.moves.len() + usize::from(state.pools.uneven),
             leads: self.ledger.leads(),
             unheard_s: self.ledger.age().as_secs(),
             gossip_refused: members.map_or(0, Members::refused),
             certificate_expiry_s: self.certificate_expiry_s(),
-            heal: HealFacts {
-                scanned: upkeep.recounted() + upkeep.scrubbed() + upkeep.hints(),
-                healed: upkeep.repaired(),
-                failed: upkeep.unhealed(),
-                lost: upkeep.lost(),
-                bad: counters.bad_shards(),
-                scrubs: upkeep.scrubs(),
-                whole: self.is_whole(),
-                recount: self.progress(),
-            },
+            heal: self.heal_facts(&others),
             audit: self.sources.told.audit.facts(),
             failed_sign_ins: self.sources.told.failed_sign_ins.by_reason(),
         }

@@ -28,6 +28,7 @@ pub struct Counters {
     repaired: AtomicU64,
     unrecoverable: AtomicU64,
     tombstones: AtomicU64,
+    moved: AtomicU64,
     watcher: OnceLock<Watcher>,
 }
 
@@ -52,6 +53,11 @@ impl Counters {
         self.tombstones.load(Ordering::Relaxed)
     }
 
+    /// Keys that this process has moved to another pool.
+    pub fn moved(&self) -> u64 {
+        self.moved.load(Ordering::Relaxed)
+    }
+
     /// Tells the first who asks for it of every visit from now on.
     pub fn watch(&self, watcher: impl Fn(&Visit<'_>) + Send + Sync + 'static) {
         self.watcher.get_or_init(|| Box::new(watcher));
@@ -73,6 +79,10 @@ impl Counters {
 
     pub(crate) fn tombstone(&self) {
         self.tombstones.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn move_key(&self) {
+        self.moved.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn lost(&self) {

@@ -257,7 +257,7 @@ pub(crate) fn want_of(version: Option<VersionId>) -> Want {
 }
 
 /// The inline frames that came with the answers, by place.
-pub(crate) fn frames_of(head: &Head, asked: &Asked) -> Vec<Option<Bytes>> {
+fn frames_of(head: &Head, asked: &Asked) -> Vec<Option<Bytes>> {
     let frame = |place| asked.copy(place, head)?.inline.clone();
     (0..asked.rows.len()).map(frame).collect()
 }

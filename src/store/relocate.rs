@@ -145,7 +145,10 @@ impl Store {
                 // Half of the time is for clients.
                 sleep(began.elapsed()).await;
                 for (crossing, left) in due.drain(..).zip(left) {
-                    moves.keys += u64::from(left == Leave::Moved);
+                    if left == Leave::Moved {
+                        moves.keys += 1;
+                        set.counters.move_key();
+                    }
                     moves.left += u64::from(left == Leave::Left);
                     if left != Leave::Gone {
                         clear.remove(&crossing.location.slot);

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ledger::Ledger;
-use members::{Facts, Members};
+use members::{Facts, HealFact, Members};
 use peer::{Host, Peers};
 use placement::Holder;
 use tokio::task::JoinSet;
@@ -19,7 +19,7 @@ use crate::cluster::facts::{clock_ms, drive_fact};
 use crate::cluster::growth::{Marks, marks};
 use crate::demand::Demand;
 use crate::form::Formed;
-use crate::tls::Certificates;
+use crate::this_node::ThisNode;
 
 /// How often a node says how it is.
 const SAY_EVERY: Duration = Duration::from_secs(1);
@@ -36,8 +36,8 @@ pub(crate) struct Voice {
     pub(crate) formed: Arc<Formed>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) members: Arc<Members>,
-    /// What it shows to clients, if it speaks HTTPS.
-    pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    /// All of it, once that is put together.
+    pub(crate) node: OnceLock<Weak<ThisNode>>,
     /// What clients want of it, once they can.
     pub(crate) demand: OnceLock<Arc<Demand>>,
     serves: AtomicBool,
@@ -58,7 +58,7 @@ impl Voice {
             formed: Arc::clone(formed),
             ledger: Arc::clone(ledger),
             members: Arc::clone(members),
-            certificates: OnceLock::new(),
+            node: OnceLock::new(),
             demand: OnceLock::new(),
             serves: AtomicBool::new(false),
             began: Instant::now(),
@@ -74,6 +74,11 @@ impl Voice {
     pub(crate) fn say(&self) {
         let address = self.place.nodes.get(&self.place.me);
         let living = self.members.living();
+        let node = self.node.get().and_then(Weak::upgrade);
+        let uncounted = HealFact {
+            amiss: true,
+            ..HealFact::default()
+        };
         self.members.publish(&Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             address: address.cloned().unwrap_or_default(),
@@ -86,7 +91,8 @@ impl Voice {
             clock_ms: clock_ms(),
             pools: self.pools.clone(),
             drives: self.formed.own().map(|seat| drive_fact(seat)).collect(),
-            certificate_ends: self.certificates.get().map(|all| all.expiry().as_secs()),
+            certificate_ends: node.as_ref().and_then(|node| node.certificate_expiry_s()),
+            heal: node.map_or(uncounted, |node| node.heal()),
         });
     }
 

@@ -3,6 +3,7 @@
 use types::Geometry;
 
 use crate::health::HealthView;
+use crate::metrics::Usage;
 use crate::outbox::OutboxFacts;
 use crate::rebuild::Progress;
 
@@ -49,6 +50,10 @@ pub(crate) struct Facts {
     pub(crate) keys: kms::Health,
     /// How many buckets there are.
     pub(crate) buckets: usize,
+    /// What they hold, once that was counted.
+    pub(crate) usage: Option<Usage>,
+    /// How many keys this node has moved to another pool.
+    pub(crate) moved: u64,
     /// How many slots are on the move from one pool to another, or wait for that.
     pub(crate) moving: usize,
     /// Whether this node leads the ledger.
@@ -84,7 +89,7 @@ pub(crate) struct DriveFacts {
     pub(crate) free_inodes: u64,
     /// Operations that missed their deadline.
     pub(crate) timeouts: u64,
-    /// Operations that failed.
+    /// Those, reads of its log or index that failed, and how often it had to be opened again.
     pub(crate) errors: u64,
     /// Batches written to its log, each with one sync.
     pub(crate) batches: u64,
@@ -92,14 +97,14 @@ pub(crate) struct DriveFacts {
     pub(crate) returns: u64,
 }
 
-/// What repair has done since the start.
+/// What repair has done on this node since its start, and what is left on all that live.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct HealFacts {
     /// Objects looked at, by recounts, by scrubs, and because a read or write noted them.
     pub(crate) scanned: u64,
     /// Copies of rows and shards written again.
     pub(crate) healed: u64,
-    /// Objects that the last walk over everything could not make whole.
+    /// Objects that the last walks could not make whole.
     pub(crate) failed: u64,
     /// Versions of those that have too few good shards.
     pub(crate) lost: u64,
@@ -107,7 +112,7 @@ pub(crate) struct HealFacts {
     pub(crate) bad: u64,
     /// Scrubs that read everything to the end.
     pub(crate) scrubs: u64,
-    /// Whether the last recount found all whole, and nothing is known to be amiss since.
+    /// Whether the last recounts found all whole, and nothing is known to be amiss since.
     pub(crate) whole: bool,
     /// How far the recount at hand is, or the last one.
     pub(crate) recount: Progress,

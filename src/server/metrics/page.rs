@@ -14,7 +14,6 @@ pub(crate) struct Page {
 pub(crate) enum Kind {
     Counter,
     Gauge,
-    Histogram,
 }
 
 impl Page {
@@ -30,7 +29,6 @@ impl Page {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
         };
         self.text
             .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));

@@ -20,6 +20,9 @@ pub(crate) fn render(section: Section, metrics: &Metrics, facts: &Facts) -> Stri
         Section::Cluster => {
             software(&mut page);
             cluster(&mut page, facts);
+            if let Some(usage) = &facts.usage {
+                usage.write_sums(&mut page);
+            }
             keys(&mut page, &facts.keys);
             requests(&mut page, metrics);
         }
@@ -36,6 +39,9 @@ pub(crate) fn render(section: Section, metrics: &Metrics, facts: &Facts) -> Stri
         Section::Bucket => {
             software(&mut page);
             contents(&mut page, facts);
+            if let Some(usage) = &facts.usage {
+                usage.write_each(&mut page);
+            }
         }
         Section::Resource => drives(&mut page, facts),
     }
@@ -87,7 +93,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
         ),
         (
             "minio_s3_requests_5xx_errors_total",
-            "S3 requests answered with 5xx.",
+            "S3 requests answered with 5xx, or whose answer broke off.",
             |calls| calls.server_errors,
         ),
     ];
@@ -120,30 +126,21 @@ fn keys(page: &mut Page, health: &kms::Health) {
     }
 }
 
+/// No histogram of Prometheus, whose samples have other names: queries are written for this one.
 fn first_bytes(page: &mut Page, calls: &BTreeMap<&'static str, Calls>) {
     let name = "minio_s3_requests_ttfb_seconds_distribution";
-    page.family(
-        name,
-        Kind::Histogram,
-        "Seconds until the first byte of an answer.",
-    );
-    let (bucket, sum, count) = (
-        format!("{name}_bucket"),
-        format!("{name}_sum"),
-        format!("{name}_count"),
-    );
+    let help = "Answers whose first byte took so many seconds at most.";
+    page.family(name, Kind::Counter, help);
     for (api, calls) in calls {
         let api = api.to_ascii_lowercase();
         for (bound, within) in TTFB_SECONDS.iter().zip(calls.ttfb) {
             page.sample(
-                &bucket,
-                &[("api", &api), ("le", &bound.to_string())],
+                name,
+                &[("api", &api), ("le", &format!("{bound:.3}"))],
                 within,
             );
         }
-        page.sample(&bucket, &[("api", &api), ("le", "+Inf")], calls.all);
-        page.sample(&sum, &[("api", &api)], calls.ttfb_seconds);
-        page.sample(&count, &[("api", &api)], calls.all);
+        page.sample(name, &[("api", &api), ("le", "+Inf")], calls.all);
     }
 }
 
@@ -321,17 +318,17 @@ fn heal(page: &mut Page, heal: HealFacts) {
     let mut gauge = |name, help, value: u64| page.single(name, Kind::Gauge, help, value);
     gauge(
         "minio_heal_objects_errors_total",
-        "Objects that the last walk could not make whole.",
+        "Objects that the last walks of all nodes could not make whole.",
         heal.failed,
     );
     gauge(
         "sarsen_versions_lost",
-        "Versions of which the last walk found too few good shards, on all drives.",
+        "Versions of which those found too few good shards, on all drives.",
         heal.lost,
     );
     gauge(
         "sarsen_healed",
-        "1 if the last recount found all objects whole on all drives.",
+        "1 if the last recounts of all nodes found all objects whole on all drives.",
         u64::from(heal.whole),
     );
     gauge(
@@ -397,7 +394,7 @@ const DRIVE_FAMILIES: [DriveFamily; 9] = [
     (
         "minio_node_drive_errors_availability",
         Kind::Counter,
-        "Operations that failed.",
+        "Timeouts, failed reads of its log or index, and times that it was opened again.",
         |drive| drive.errors,
     ),
     (
@@ -454,6 +451,8 @@ fn contents(page: &mut Page, facts: &Facts) {
         "Slots, of 1024, whose keys move to another pool.",
     );
     page.single(name, Kind::Gauge, help, facts.moving as u64);
+    let help = "Keys that this node has moved to another pool.";
+    page.single("sarsen_keys_moved_total", Kind::Counter, help, facts.moved);
     let (name, help) = (
         "sarsen_ledger_age_seconds",
         "For how long this node may have missed changes of users, policies and buckets.",

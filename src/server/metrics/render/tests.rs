@@ -42,6 +42,8 @@ fn facts() -> Facts {
         nodes: (1, 1),
         keys: kms::Health::default(),
         buckets: 3,
+        usage: None,
+        moved: 0,
         certificate_expiry_s: None,
         moving: 0,
         leads: true,
@@ -94,10 +96,10 @@ fn requests_are_counted_by_operation_and_outcome() {
     let ttfb = "minio_s3_requests_ttfb_seconds_distribution";
     let bound = |le: &str| {
         let labels = format!("{{api=\"putobject\",le=\"{le}\",server=\"127.0.0.1:9000\"}}");
-        value(&page, &format!("{ttfb}_bucket{labels}"))
+        value(&page, &format!("{ttfb}{labels}"))
     };
     assert_eq!(
-        ["0.05", "0.1", "10", "+Inf"].map(bound),
+        ["0.050", "0.100", "10.000", "+Inf"].map(bound),
         [1.0, 2.0, 2.0, 3.0]
     );
     let server = "{server=\"127.0.0.1:9000\"}";
