@@ -48,6 +48,10 @@ pub(super) fn object_op(
     bucket: BucketName,
     key: ObjectKey,
 ) -> Result<Op, S3Error> {
+    // It comes with an `uploadId`; with a value it is somebody's own parameter.
+    if head.query.value("part") == Some("") {
+        return sub_resource(head, "part", bucket, key);
+    }
     match head.selector(&SELECTORS)? {
         None => whole_object(head, bucket, key),
         Some("uploadId") => upload_op(head, bucket, key),
@@ -128,6 +132,7 @@ fn sub_resource(
         (&Method::GET, "lambdaArn") => "GetObjectLambda",
         (&Method::GET, "legal-hold") => "GetObjectLegalHold",
         (&Method::PUT, "legal-hold") => "PutObjectLegalHold",
+        (&Method::GET, "part") => "GetPart",
         (&Method::PUT, "renameObject") => "RenameObject",
         (&Method::POST, "restore") => "RestoreObject",
         (&Method::GET, "retention") => "GetObjectRetention",
