@@ -203,6 +203,7 @@ def objects_under_an_arn_or_an_alias_leave_aws_by_batch_jobs():
         node.use({**aws, **static("one")}, SARSEN_KMS_SOURCE="static")
         equal([batch(node, node.name, "mine", kmskey=name) for name in names], [1, 1], "objects of each job")
         node.mc("admin", "kms", "rewrap", ALIAS)
+        node.stop()
         node.use(static("one"))
         equal(node.get(), None, "without AWS")
 
