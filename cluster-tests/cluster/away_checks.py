@@ -277,6 +277,37 @@ def any_node_tells_of_an_object_that_is_lost(lab):
 
 
 @check
+def what_is_lost_stays_known_through_restarts(lab):
+    """Slots come back to other nodes than had them, and no recount reads a shard by itself."""
+    s3, drives = lab.nodes[0].client(**IMPATIENT), [drive for node in lab.nodes for drive in node.drives]
+    lab.healed()
+    bucket, keys, others = lab.nodes[0].bucket(), [f"k{number}" for number in range(12)], set(shard_files(*drives))
+    for key in keys:
+        s3.put_object(Bucket=bucket, Key=key, Body=body(key, MIB))
+    lab.healed()
+    for path in set(shard_files(*drives)) - others:
+        with open(path, "r+b") as file:
+            file.seek(5000)
+            file.write(bytes(50))
+    for key in keys:
+        refused("InternalError", s3.get_object, Bucket=bucket, Key=key)
+
+    def all_know():
+        return all((node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, len(keys)) for node in lab.nodes)
+
+    soon("all say so", all_know, 60)
+    time.sleep(2)  # The drives are told once a second.
+    for node in lab.nodes[1:3]:
+        node.kill()
+        time.sleep(4)  # Others take its slots.
+        node.start()
+        soon(f"all say so again after {node}", all_know, 90)
+    for key in keys:
+        s3.delete_object(Bucket=bucket, Key=key)
+    lab.healed()
+
+
+@check
 @needs(4)
 def a_replaced_node_starts_without_a_disk_that_is_bad():
     with Lab(disks=True) as lab:

@@ -30,6 +30,7 @@ use crate::properties::Extent;
 use crate::rewrite::{extent_of, find_row, recommit, write_again};
 use crate::set::{Asked, ErasureSet};
 use crate::sweep::sweep_stray;
+use crate::unhealed::Listed;
 
 /// So long a client waits for heal.
 const GIVES_WAY_AFTER: Duration = Duration::from_millis(500);
@@ -120,8 +121,11 @@ pub(crate) async fn heal(
         register: Arc::clone(register),
         slot,
     };
-    let is_known = set.unhealed.contains(register.as_bytes());
-    let depth = if is_known { Depth::Shards } else { depth };
+    let listed = set.unhealed.get(register.as_bytes());
+    let is_known = listed == Some(Listed::Left);
+    // What waits for a drive that is away is not read by each recount until then.
+    let is_due = is_known || (listed.is_some() && set.away() == 0);
+    let depth = if is_due { Depth::Shards } else { depth };
     let patient = Patient {
         set,
         whose,
@@ -138,7 +142,7 @@ pub(crate) async fn heal(
         set.look_for_files();
     }
     if depth == Depth::Shards || is_lost || lacked_file {
-        remember(set, register, &healed);
+        set.remember(register, &healed);
     }
     if is_lost {
         set.counters.lost();
@@ -150,17 +154,6 @@ pub(crate) async fn heal(
         healed: &healed,
     });
     healed
-}
-
-/// Sees to it that no recount passes by what is left undone though its rows agree.
-fn remember(set: &ErasureSet, register: &Register, healed: &Result<Healed, Error>) {
-    match healed {
-        Ok(healed) if healed.clean => set.unhealed.remove(register),
-        // Of a drive that is away nothing is known, be it good or bad.
-        Ok(healed) if healed.lost == 0 && healed.lacking.len() <= set.away() => {}
-        _ if set.unhealed.insert(register) => set.hints.give_up(),
-        _ => {}
-    }
 }
 
 /// What heal ends with that gave way before it knew how the register is.

@@ -1,7 +1,7 @@
 //! What heal should look at first: registers of which some drive is known to lack something.
 //!
-//! The list may overflow or be lost with the process; the recount finds everything again, and
-//! the complete marks tell it where to look after a crash.
+//! The list may overflow or be lost with the process: a recount finds again which rows a drive lacks, and
+//! `unhealed` keeps which shards are bad.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

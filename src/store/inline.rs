@@ -10,7 +10,6 @@ use quorum::Shard;
 use types::{Head, Slot};
 
 use crate::error::Error;
-use crate::heal::Depth;
 use crate::properties::Extent;
 use crate::set::ErasureSet;
 use crate::shards::too_few;
@@ -164,8 +163,7 @@ pub(crate) async fn read(
         |shards: &[Option<Bytes>]| data_whole(shards) || shards.iter().flatten().count() >= k;
     let gathered = gather(set, whose, extent, head, frames, enough).await;
     if gathered.bad {
-        set.counters.bad_shard();
-        set.hints.note(&whose.register, whose.slot, Depth::Shards);
+        set.met_damage(&whose.register, whose.slot);
     }
     let shards = if data_whole(&gathered.shards) {
         gathered.shards

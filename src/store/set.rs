@@ -20,7 +20,6 @@ use crate::counters::Counters;
 use crate::data_ids::DataIds;
 use crate::error::Error;
 use crate::fragile::Fragile;
-use crate::heal::Depth;
 use crate::hints::Hints;
 use crate::holder::{FENCED, Holder, Lease};
 use crate::holders::Holders;
@@ -330,9 +329,7 @@ impl ErasureSet {
                 Some((place, _, Err(error))) => {
                     tracing::debug!(place, %error, "drive did not answer");
                     if matches!(error, drive::Error::Corrupt(_)) {
-                        self.counters.bad_shard();
-                        self.hints
-                            .note(&request.register, request.slot, Depth::Shards);
+                        self.met_damage(&request.register, request.slot);
                     }
                     match left_out(Rule::SilenceIsNoAnswer) {
                         true => asked.ballot.voted(place, Vec::new()),

@@ -11,7 +11,6 @@ use quorum::{Places, Rule, Shard, left_out};
 use types::{DataId, Geometry, Slot};
 
 use crate::error::Error;
-use crate::heal::Depth;
 use crate::set::{ErasureSet, HEDGE_AFTER};
 
 /// The shards of one run of bytes: where they are and how they are checked.
@@ -194,9 +193,7 @@ impl Shards {
     async fn frame(&self, stripe: u64, shard: usize) -> Result<Bytes, Shard> {
         let found = self.probe(stripe, shard).await;
         if matches!(found, Err(Shard::Bad)) {
-            self.set.counters.bad_shard();
-            let hints = &self.set.hints;
-            hints.note(&self.register, self.slot, Depth::Shards);
+            self.set.met_damage(&self.register, self.slot);
         }
         found
     }

@@ -425,9 +425,13 @@ impl Store {
                     continue;
                 }
                 let healed = heal_noted(set, register, *slot, depth).await;
+                let is_others = !set.holder.holds(*slot);
+                if is_others && depth == Depth::Shards {
+                    set.passed_on(register, &healed);
+                }
                 match &healed {
                     Ok(healed) if healed.clean => {}
-                    Err(_) if !set.holder.holds(*slot) => {
+                    Err(error) if is_others && *error != Error::Damaged => {
                         // A recount here would not look at it.
                         tokio::time::sleep(HEAL_AGAIN_AFTER).await;
                         set.hints.note(register, *slot, depth);
@@ -489,13 +493,19 @@ impl Store {
 
     /// What was kept last, as any drive tells.
     pub async fn kept(&self, name: &'static str) -> Option<Vec<u8>> {
+        let values = self.kept_by_each(name).await;
+        values.first().map(|value| value.to_vec())
+    }
+
+    /// What each drive of this node tells that has something of that name.
+    pub(crate) async fn kept_by_each(&self, name: &'static str) -> Vec<Bytes> {
+        let mut values = Vec::new();
         for drive in self.sets.iter().flat_map(|set| &set.drives) {
             let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
-            if let Some((_, value)) = found.ok().and_then(|found| found.into_iter().next()) {
-                return Some(value.to_vec());
-            }
+            let first = found.ok().and_then(|found| found.into_iter().next());
+            values.extend(first.map(|(_, value)| value));
         }
-        None
+        values
     }
 
     /// Tells drives what is settled, so that none forgets it when it closes: what is not settled

@@ -1,68 +1,129 @@
-//! Registers whose shards were read, and that heal could not make whole.
+//! Registers with a shard that was found bad, and is not known to be good again: the hints that no recount can replace.
 //!
 //! A recount reads no shard, and would find them whole: it reads those that are listed here, until they are
-//! good or gone. The drives keep the first of them for the next start, so that it does not call a store healed that was
-//! known not to be. Another holder of the slot knows nothing of them: a read or the next scrub finds them again.
+//! good or gone. The drives of the node that knows of them keep the list, and that node tells whoever holds their slots. So
+//! neither a restart nor another holder makes a store healed that was known not to be (decision 0018).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use drive::Register;
 use parking_lot::Mutex;
+use types::Slot;
 
+use crate::error::Error;
+use crate::heal::{Depth, Healed};
+use crate::place::home;
+use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// Each recount reads them all. Those that make room for others are left to the next scrub.
+/// Each recount reads them all. Those that find no room are left to the next read, or scrub.
 const UNHEALED_MAX: usize = 10_000;
 /// Under which name the drives keep some, each as `set (4) ‖ length (2) ‖ register`, big endian; and up to how many bytes.
 const NAME: &str = "store/unhealed";
 const KEPT_LEN_MAX: usize = 32 << 10;
 
-/// A bounded set of registers.
+/// Why a register is listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listed {
+    /// A read met a bad shard, and heal has not heard all drives since.
+    Met,
+    /// Heal could not make it whole.
+    Left,
+}
+
+/// A bounded list of registers.
 #[derive(Default)]
-pub(crate) struct Unhealed(Mutex<BTreeSet<Box<[u8]>>>);
+pub(crate) struct Unhealed(Mutex<BTreeMap<Box<[u8]>, Listed>>);
 
 impl Unhealed {
-    /// Notes a register, in place of another if need be. Says whether it is new.
-    pub(crate) fn insert(&self, register: &Register) -> bool {
+    /// Notes what heal has left, in place of another if need be. Says whether that is new.
+    fn leave(&self, register: &Register) -> bool {
         let mut known = self.0.lock();
-        if known.contains(register.as_bytes()) {
-            return false;
-        }
-        if known.len() == UNHEALED_MAX {
+        if known.len() == UNHEALED_MAX && !known.contains_key(register.as_bytes()) {
             known.pop_first();
         }
-        known.insert(register.as_bytes().into())
+        known.insert(register.as_bytes().into(), Listed::Left) != Some(Listed::Left)
     }
 
-    pub(crate) fn remove(&self, register: &Register) {
+    fn meet(&self, register: &Register) {
+        let mut known = self.0.lock();
+        if known.len() < UNHEALED_MAX {
+            let name = register.as_bytes().into();
+            known.entry(name).or_insert(Listed::Met);
+        }
+    }
+
+    fn remove(&self, register: &Register) {
         self.0.lock().remove(register.as_bytes());
     }
 
     /// Of a register's bytes, as a scan gives them.
-    pub(crate) fn contains(&self, register: &[u8]) -> bool {
-        self.0.lock().contains(register)
+    pub(crate) fn get(&self, register: &[u8]) -> Option<Listed> {
+        self.0.lock().get(register).copied()
+    }
+
+    fn names(&self) -> Vec<Box<[u8]>> {
+        self.0.lock().keys().cloned().collect()
+    }
+}
+
+impl ErasureSet {
+    /// A read has met a bad shard or row: it is counted, healed soon, and not forgotten until then.
+    pub(crate) fn met_damage(&self, register: &Arc<Register>, slot: Slot) {
+        self.counters.bad_shard();
+        self.unhealed.meet(register);
+        self.hints.note(register, slot, Depth::Shards);
+    }
+
+    /// Sees to it that no recount passes by what the holder's heal has left undone though its rows agree.
+    pub(crate) fn remember(&self, register: &Register, healed: &Result<Healed, Error>) {
+        match healed {
+            Ok(healed) if healed.clean => self.unhealed.remove(register),
+            Ok(healed) if self.lacks_only_absent(healed) => {}
+            _ if self.unhealed.leave(register) => self.hints.give_up(),
+            _ => {}
+        }
+    }
+
+    /// Another holder was asked to read the shards of a register. It remembers what it found, but not of a drive that is away.
+    pub(crate) fn passed_on(&self, register: &Register, healed: &Result<Healed, Error>) {
+        let is_theirs = match healed {
+            Ok(healed) => self.away() == 0 || !self.lacks_only_absent(healed),
+            Err(error) => *error == Error::Damaged,
+        };
+        if is_theirs {
+            self.unhealed.remove(register);
+        }
+    }
+
+    /// Of a drive that is away nothing is known, be it good or bad.
+    fn lacks_only_absent(&self, healed: &Healed) -> bool {
+        healed.lost == 0 && healed.lacking.len() <= self.away()
     }
 }
 
 impl Store {
-    /// Takes up what an earlier process could not heal. Says what is kept, for [`Store::keep_unhealed`].
+    /// Takes up what an earlier process could not heal, by all drives: one that was away has an older list. Says what is
+    /// kept, for [`Store::keep_unhealed`].
     pub async fn recall_unhealed(&self) -> Vec<u8> {
-        let kept = self.kept(NAME).await.unwrap_or_default();
-        let mut rest = kept.as_slice();
-        while let Some((number, register)) = take(&mut rest) {
-            let set = self.sets.iter().find(|set| set.abroad == number);
-            if let Some(set) = set {
-                set.unhealed.insert(&register);
+        let lists: BTreeSet<_> = self.kept_by_each(NAME).await.into_iter().collect();
+        for list in &lists {
+            let mut rest = list.as_ref();
+            while let Some((number, register)) = take(&mut rest) {
+                if let Some(set) = self.sets.iter().find(|set| set.abroad == number) {
+                    set.unhealed.leave(&register);
+                }
             }
         }
-        kept
+        lists.into_iter().flatten().collect()
     }
 
-    /// Has the drives keep what cannot be healed now, unless that is `kept` already.
+    /// Has the drives keep what is not healed now, unless that is `kept` already.
     pub async fn keep_unhealed(&self, kept: &mut Vec<u8>) {
         let mut now = Vec::new();
         for set in &self.sets {
-            for register in set.unhealed.0.lock().iter() {
+            for register in set.unhealed.0.lock().keys() {
                 let lengths = u32::try_from(set.abroad)
                     .ok()
                     .zip(u16::try_from(register.len()).ok());
@@ -75,6 +136,20 @@ impl Store {
         if now != *kept {
             self.keep(NAME, now.clone()).await;
             *kept = now;
+        }
+    }
+
+    /// Makes hints of what is not healed in the slots of others, which a recount here passes by: heal tells their holders.
+    /// Not while a drive is away, whose return makes a recount due.
+    pub fn pass_on_unhealed(&self) {
+        for set in self.sets.iter().filter(|set| set.away() == 0) {
+            let names = set.unhealed.names();
+            for register in names.iter().filter_map(|name| Register::from_bytes(name)) {
+                let slot = home(self.deployment, &register).map(|(_, _, location)| location.slot);
+                if let Some(slot) = slot.filter(|slot| !set.holder.holds(*slot)) {
+                    set.hints.note(&Arc::new(register), slot, Depth::Shards);
+                }
+            }
         }
     }
 }

@@ -341,8 +341,8 @@ impl Walk {
 
     /// Whether a register needs a look of all drives at once.
     fn suspicious(&self, set: &ErasureSet, group: &Group, slot: Option<Slot>) -> bool {
-        if self.depth == Depth::Shards || !group.agrees() || set.unhealed.contains(&group.register)
-        {
+        let is_listed = || set.unhealed.get(&group.register).is_some();
+        if self.depth == Depth::Shards || !group.agrees() || is_listed() {
             return true;
         }
         // Its upload may be over.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use store::{Census, Depth, Seat, Store};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -77,15 +78,34 @@ pub(crate) async fn run(
     around: Arc<dyn Surroundings>,
     sound: watch::Sender<Vec<Seat>>,
 ) {
+    let kept = store.recall_unhealed().await;
+    let counting = count(&store, &paces, &stats, &*around, &sound);
+    join(counting, keep(&store, &paces, kept)).await;
+}
+
+/// Has the drives keep which shards are bad, whenever that has changed. Not the recount's job: one may take hours.
+async fn keep(store: &Store, paces: &Paces, mut kept: Vec<u8>) {
+    loop {
+        sleep(paces.now().look_every).await;
+        store.keep_unhealed(&mut kept).await;
+    }
+}
+
+async fn count(
+    store: &Store,
+    paces: &Paces,
+    stats: &UpkeepStats,
+    around: &dyn Surroundings,
+    sound: &watch::Sender<Vec<Seat>>,
+) {
     let mut need = Need::new(Instant::now(), store.away());
-    let mut kept = store.recall_unhealed().await;
     loop {
         let lost_hints = store.take_recount_due();
         if need.look(Instant::now(), store.away(), lost_hints) {
             stats.say_healed(false);
-            let (census, drives) = recount(&store, &paces, &stats, &*around).await;
+            let (census, drives) = recount(store, paces, stats, around).await;
+            store.pass_on_unhealed();
             sound.send_replace(drives);
-            store.keep_unhealed(&mut kept).await;
             need.counted(
                 Instant::now(),
                 &census,

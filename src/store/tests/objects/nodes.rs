@@ -333,6 +333,58 @@ async fn what_a_reader_finds_damaged_its_holder_heals() {
     }
 }
 
+/// Fails if what a holder knew to be lost is whole to the next one, whose recount reads no shard.
+#[tokio::test(start_paused = true)]
+async fn a_loss_follows_its_slot_to_the_next_holder() {
+    let nodes = Nodes::new(2, 2);
+    let (holder, other) = nodes.holder_and_other("a");
+    put(holder, "a", &content(300 << 10, 1)).await;
+    calm().await;
+    let it = identity(holder, "a").await;
+    assert!((0..3).all(|place| flip(&nodes.rig.twins[place], "a", it, 50)));
+    assert_eq!(walk(holder, Depth::Shards).await.lost, 1);
+    nodes.grant(slot_of("a"), (slot_of("a").index() + 1) % NODES, 2);
+    assert_eq!(walk(other, Depth::Rows).await.lost, 0, "it was not told");
+    holder.pass_on_unhealed();
+    nodes.roads.errands_end(|| Fate::Refused);
+    assert!(holder.heal_next().await.unwrap().is_err());
+    nodes.roads.errands_end(|| Fate::Done);
+    assert_eq!(holder.heal_next().await.unwrap().unwrap().lost, 1);
+    assert_eq!(walk(other, Depth::Rows).await.lost, 1);
+    holder.pass_on_unhealed();
+    assert_eq!(holder.hints(), 0, "it is told once");
+}
+
+/// Fails if a bad shard is forgotten because its drive was away when heal came.
+#[tokio::test(start_paused = true)]
+async fn a_bad_shard_waits_for_its_drive_to_return() {
+    for by_holder in [true, false] {
+        let nodes = Nodes::new(2, 2);
+        let (holder, other) = nodes.holder_and_other("a");
+        let reader = if by_holder { holder } else { other };
+        put(holder, "a", &content(300 << 10, 1)).await;
+        calm().await;
+        let it = identity(holder, "a").await;
+        let mut twins = nodes.rig.twins.iter();
+        let bad = loop {
+            let twin = twins.next().unwrap();
+            assert!(flip(twin, "a", it, 50));
+            get(reader, "a").await.unwrap();
+            if reader.hints() > 0 {
+                break twin;
+            }
+            assert!(flip(twin, "a", it, 50), "and back: it is not read");
+        };
+        bad.fail(Fault::Offline);
+        assert_eq!(reader.heal_next().await.unwrap().unwrap().repaired, 0);
+        bad.mend(Fault::Offline);
+        walk(reader, Depth::Rows).await;
+        reader.pass_on_unhealed();
+        while reader.heal_next().await.is_some() {}
+        assert_eq!(holder.counters().repaired(), 1, "{by_holder}");
+    }
+}
+
 /// Fails if a drive may vote before the holders of all slots have looked at it.
 #[tokio::test(start_paused = true)]
 async fn a_drive_is_rebuilt_by_all_nodes_together() {

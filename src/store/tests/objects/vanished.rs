@@ -85,6 +85,31 @@ async fn an_object_that_lost_its_files_stays_known_without_a_look_for_all() {
     assert!(later.lost == 1 && later.examined < 250, "{later:?}");
 }
 
+/// Fails if a hint dies with its process, or if the list of one drive is believed.
+#[tokio::test(start_paused = true)]
+async fn a_bad_shard_that_a_read_met_is_healed_by_the_next_process() {
+    let rig = Rig::new(2, 2);
+    let store = rig.store(1);
+    put(&store, "k", &content(200 << 10, 1)).await;
+    calm().await;
+    let version = identity(&store, "k").await;
+    store.keep_unhealed(&mut vec![0]).await;
+    assert!(
+        rig.twins[1..]
+            .iter()
+            .all(|twin| flip(twin, "k", version, 40))
+    );
+    assert!(get(&store, "k").await.is_err());
+    rig.twins[0].fail(Fault::Offline);
+    store.keep_unhealed(&mut Vec::new()).await;
+    rig.twins[0].mend(Fault::Offline);
+    drop(store);
+    assert!(flip(&rig.twins[1], "k", version, 40), "and back");
+    let store = rig.store(2);
+    store.recall_unhealed().await;
+    assert_eq!(walk(&store, Depth::Rows).await.repaired, 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_loss_is_known_after_a_restart_until_the_object_is_deleted() {
     let rig = Rig::new(2, 2);
