@@ -190,11 +190,13 @@ impl Mirror {
         mut extra: Vec<String>,
         is_empty: bool,
     ) -> Vec<String> {
+        // Also if there are none: what failed here says nothing of the next bucket.
+        let went_well = self.remove && copies.went_well().await;
         if extra.is_empty() {
             return extra;
         }
         let is_prefix = matches!(source, Place::Remote(remote) if !remote.key.is_empty());
-        let doubt = match copies.went_well().await || self.skip_errors {
+        let doubt = match went_well || self.skip_errors {
             // What was renamed would be nowhere.
             false => Some("not all was copied, and --skip-errors is not said".to_owned()),
             true => {
