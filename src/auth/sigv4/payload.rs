@@ -8,7 +8,7 @@ use crate::sigv4::{hex, presigned_payload};
 /// `x-amz-content-sha256`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PayloadHash {
-    /// Nothing is said; only an anonymous request may be so.
+    /// No header says anything: of a form, whose fields tell.
     Absent,
     /// `UNSIGNED-PAYLOAD`: the signature does not cover the body.
     Unsigned,
