@@ -37,11 +37,12 @@ pub(crate) enum Listed {
 pub(crate) struct Unhealed(Mutex<BTreeMap<Box<[u8]>, Listed>>);
 
 impl Unhealed {
-    /// Notes what heal has left, in place of another if need be. Says whether that is new.
+    /// Notes what heal has left, if need be in place of one that was only met, or else of any. Says whether that is new.
     fn leave(&self, register: &Register) -> bool {
         let mut known = self.0.lock();
         if known.len() == UNHEALED_MAX && !known.contains_key(register.as_bytes()) {
-            known.pop_first();
+            let met = known.extract_if(.., |_, why| *why == Listed::Met).next();
+            met.or_else(|| known.pop_first());
         }
         known.insert(register.as_bytes().into(), Listed::Left) != Some(Listed::Left)
     }
@@ -121,18 +122,8 @@ impl Store {
 
     /// Has the drives keep what is not healed now, unless that is `kept` already.
     pub async fn keep_unhealed(&self, kept: &mut Vec<u8>) {
-        let mut now = Vec::new();
-        for set in &self.sets {
-            for register in set.unhealed.0.lock().keys() {
-                let lengths = u32::try_from(set.abroad)
-                    .ok()
-                    .zip(u16::try_from(register.len()).ok());
-                let Some((number, len)) = lengths.filter(|_| now.len() < KEPT_LEN_MAX) else {
-                    break;
-                };
-                now.extend([&number.to_be_bytes()[..], &len.to_be_bytes(), register].concat());
-            }
-        }
+        let lists = self.sets.iter().map(|set| (set.abroad, &set.unhealed));
+        let now = to_keep(&lists.collect::<Vec<_>>());
         if now != *kept {
             self.keep(NAME, now.clone()).await;
             *kept = now;
@@ -154,6 +145,26 @@ impl Store {
     }
 }
 
+/// As much of the lists of these sets as is kept. What heal has left goes first: a failing drive has many shards that reads
+/// meet, and they must not take the place of a loss.
+fn to_keep(lists: &[(usize, &Unhealed)]) -> Vec<u8> {
+    let mut kept = Vec::new();
+    for wanted in [Listed::Left, Listed::Met] {
+        for (number, list) in lists {
+            for (register, _) in list.0.lock().iter().filter(|(_, why)| **why == wanted) {
+                let lengths = u32::try_from(*number)
+                    .ok()
+                    .zip(u16::try_from(register.len()).ok());
+                let Some((number, len)) = lengths.filter(|_| kept.len() < KEPT_LEN_MAX) else {
+                    return kept;
+                };
+                kept.extend([&number.to_be_bytes()[..], &len.to_be_bytes(), register].concat());
+            }
+        }
+    }
+    kept
+}
+
 fn take(bytes: &mut &[u8]) -> Option<(usize, Register)> {
     let (number, rest) = bytes.split_first_chunk()?;
     let (len, rest) = rest.split_first_chunk()?;
@@ -161,4 +172,43 @@ fn take(bytes: &mut &[u8]) -> Option<(usize, Register)> {
     *bytes = rest;
     let number = usize::try_from(u32::from_be_bytes(*number)).ok()?;
     Some((number, Register::from_bytes(register)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{BucketId, ObjectKey};
+
+    use super::{Listed, Register, UNHEALED_MAX, Unhealed, take, to_keep};
+
+    fn register(key: &str) -> Register {
+        Register::object(BucketId::from_u64(1), &ObjectKey::parse(key).unwrap())
+    }
+
+    fn crowded() -> Unhealed {
+        let list = Unhealed::default();
+        list.leave(&register("a"));
+        (0..UNHEALED_MAX).for_each(|number| list.meet(&register(&format!("m{number}"))));
+        list
+    }
+
+    #[test]
+    fn a_loss_takes_the_place_of_what_was_only_met() {
+        let list = crowded();
+        assert!(list.leave(&register("z")));
+        assert_eq!(list.names().len(), UNHEALED_MAX);
+        for key in ["a", "z"] {
+            assert_eq!(list.get(register(key).as_bytes()), Some(Listed::Left));
+        }
+    }
+
+    #[test]
+    fn losses_of_all_sets_are_kept_before_what_was_only_met() {
+        let (first, second) = (crowded(), crowded());
+        second.leave(&register("z"));
+        let kept = to_keep(&[(0, &first), (1, &second)]);
+        let mut rest = kept.as_slice();
+        for (number, key) in [(0, "a"), (1, "a"), (1, "z"), (0, "m0")] {
+            assert_eq!(take(&mut rest), Some((number, register(key))));
+        }
+    }
 }
