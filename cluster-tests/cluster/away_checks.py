@@ -257,31 +257,12 @@ def all_nodes_rebuild_the_shard_files_that_one_drive_lost(lab):
     counted(lab)
 
 
-@check
-@needs(3)
-def any_node_tells_of_an_object_that_is_lost(lab):
-    """A scraper behind a balancer meets any of them, and one counts the object."""
+@contextlib.contextmanager
+def lost(lab, count):
+    """Spoils all shards of so many new objects, and deletes them in the end. Gives a test of whether all nodes tell of the loss."""
     s3, drives = lab.nodes[0].client(**IMPATIENT), [drive for node in lab.nodes for drive in node.drives]
     lab.healed()
-    at, others = {"Bucket": lab.nodes[0].bucket(), "Key": "k"}, set(shard_files(*drives))
-    s3.put_object(Body=body("lost", MIB), **at)
-    lab.healed()
-    for path in set(shard_files(*drives)) - others:
-        with open(path, "r+b") as file:
-            file.seek(5000)
-            file.write(bytes(50))
-    refused("InternalError", s3.get_object, **at)
-    soon("all say so", lambda: all((node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, 1) for node in lab.nodes), 60)
-    s3.delete_object(**at)
-    lab.healed()
-
-
-@check
-def what_is_lost_stays_known_through_restarts(lab):
-    """Slots come back to other nodes than had them, and no recount reads a shard by itself."""
-    s3, drives = lab.nodes[0].client(**IMPATIENT), [drive for node in lab.nodes for drive in node.drives]
-    lab.healed()
-    bucket, keys, others = lab.nodes[0].bucket(), [f"k{number}" for number in range(12)], set(shard_files(*drives))
+    bucket, keys, others = lab.nodes[0].bucket(), [f"k{number}" for number in range(count)], set(shard_files(*drives))
     for key in keys:
         s3.put_object(Bucket=bucket, Key=key, Body=body(key, MIB))
     lab.healed()
@@ -291,20 +272,31 @@ def what_is_lost_stays_known_through_restarts(lab):
             file.write(bytes(50))
     for key in keys:
         refused("InternalError", s3.get_object, Bucket=bucket, Key=key)
-
-    def all_know():
-        return all((node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, len(keys)) for node in lab.nodes)
-
-    soon("all say so", all_know, 60)
-    time.sleep(2)  # The drives are told once a second.
-    for node in lab.nodes[1:3]:
-        node.kill()
-        time.sleep(4)  # Others take its slots.
-        node.start()
-        soon(f"all say so again after {node}", all_know, 90)
+    yield lambda: all((node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, count) for node in lab.nodes)
     for key in keys:
         s3.delete_object(Bucket=bucket, Key=key)
     lab.healed()
+
+
+@check
+@needs(3)
+def any_node_tells_of_an_object_that_is_lost(lab):
+    """A scraper behind a balancer meets any of them, and one counts the object."""
+    with lost(lab, 1) as all_know:
+        soon("all say so", all_know, 60)
+
+
+@check
+def what_is_lost_stays_known_through_restarts(lab):
+    """Slots come back to other nodes than had them, and no recount reads a shard by itself."""
+    with lost(lab, 12) as all_know:
+        soon("all say so", all_know, 60)
+        time.sleep(2)  # The drives are told once a second.
+        for node in lab.nodes[1:3]:
+            node.kill()
+            time.sleep(4)  # Others take its slots.
+            node.start()
+            soon(f"all say so again after {node}", all_know, 90)
 
 
 @check
