@@ -6,7 +6,7 @@ import stat
 
 from admin_checks import admin
 from client_checks import client
-from harness import MIB, PASSWORD, USER, check, equal, read_tree, soon
+from harness import MIB, PASSWORD, USER, Server, check, equal, read_tree, soon
 
 
 def bucket_with(server, objects):
@@ -38,6 +38,19 @@ def a_mirror_removes_nothing_in_doubt(server):
     mc.refused("lies in the other", "mirror", "--remove", f"{at}/stage", at)
     mc.refused("there is no", "mirror", "--remove", f"{at}/stgae", "backup")
     equal((there(), read_tree(mc.home / "backup")), (stored, {"kept": b"kept"}))
+
+
+@check
+def a_copy_that_fails_holds_back_the_removals_of_its_bucket_alone():
+    with Server() as server:
+        s3, mc = server.client(), client(server)
+        for bucket in ("first", "second"):
+            s3.create_bucket(Bucket=bucket)
+            s3.put_object(Bucket=bucket, Key="k", Body=b"new")
+        write(mc, {"down/second/extra": b"x"})
+        (mc.home / "down/first/k").mkdir(parents=True)
+        mc.refused("first/k", "mirror", "--remove", "mycluster1", "down")
+        equal(read_tree(mc.home / "down"), {"second/k": b"new"})
 
 
 @check
