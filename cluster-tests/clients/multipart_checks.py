@@ -253,6 +253,31 @@ def parts_are_read_by_their_number(server):
 
 
 @check
+def a_part_that_is_read_comes_with_a_checksum_of_its_bytes_or_none(server):
+    """boto3 refuses a body that does not match. An empty last part once came with that of the whole object."""
+    s3, bucket = server.client(), server.bucket()
+
+    def told(key, number):
+        got = s3.get_object(Bucket=bucket, Key=key, PartNumber=number, ChecksumMode="ENABLED")
+        got["Body"].read()
+        return got.get("ChecksumCRC32"), got.get("ChecksumType")
+
+    def crc(data):
+        return base64.b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()
+
+    for sealing in ({}, {"ServerSideEncryption": "aws:kms"}):
+        for kind in ("COMPOSITE", "FULL_OBJECT"):
+            for parts in ({3: b"alone"}, {2: body("summed", PART), 7: b"last"}, {1: body("summed", PART), 2: b""}):
+                upload = begin(s3, bucket, "k", ChecksumAlgorithm="CRC32", ChecksumType=kind, **sealing)
+                finish(s3, bucket, "k", upload, send(s3, bucket, "k", upload, parts, ChecksumAlgorithm="CRC32"), ChecksumType=kind)
+                for number, data in enumerate(parts.values(), 1):
+                    has_one = kind == "COMPOSITE" or data == b"".join(parts.values())
+                    equal(told("k", number), (crc(data), kind) if has_one else (None, None), f"{kind} {sealing}: {number} of {list(parts)}")
+    s3.put_object(Bucket=bucket, Key="whole", Body=b"whole", ChecksumAlgorithm="CRC32")
+    equal(told("whole", 1), (crc(b"whole"), "FULL_OBJECT"), "an object written whole")
+
+
+@check
 def of_completions_on_condition_exactly_one_wins(server):
     bucket, threads = server.bucket(), 8
     clients = [server.client() for _ in range(threads)]

@@ -175,6 +175,8 @@ struct Reading {
     versioned: bool,
     /// If it is encrypted.
     lock: Option<Lock>,
+    /// That of the part which is asked for, if the object's is made of such.
+    part_sum: Option<Checksum>,
 }
 
 /// Finds a version, and says whether its bucket ever kept versions. A delete marker is not found
@@ -267,7 +269,10 @@ async fn read(
             (range, StatusCode::PARTIAL_CONTENT)
         }
     };
+    let summed = op.part_number.filter(|_| op.with_checksum);
+    let part_sum = summed.map_or(Ok(None), |number| part_sum(&found, number, lock.as_ref()))?;
     Ok(Reading {
+        part_sum,
         found,
         range,
         status,
@@ -332,6 +337,20 @@ fn part(found: &Found, number: u32) -> Result<ByteRange, S3Error> {
     }
 }
 
+/// The checksum of one part. As at AWS, only those are told of which a composite checksum is made.
+fn part_sum(found: &Found, number: u32, lock: Option<&Lock>) -> Result<Option<Checksum>, S3Error> {
+    let Properties {
+        checksums, extents, ..
+    } = &found.properties;
+    let is_composite = checksums.iter().any(|sum| sum.composite.is_some());
+    let extent = (1..)
+        .zip(extents)
+        .find(|(nth, _)| is_composite && *nth == number);
+    let mut sum = extent.and_then(|(_, extent)| extent.checksum.clone());
+    sealing::open_sums(lock, &mut sum)?;
+    Ok(sum.as_ref().and_then(shown).map(|sum| sum.checksum))
+}
+
 /// Everything about an object but its bytes.
 fn described(mut answer: Answer, op: &ReadObject, reading: &Reading) -> Answer {
     let (head, properties) = (&reading.found.head, &reading.found.properties);
@@ -371,7 +390,16 @@ fn described(mut answer: Answer, op: &ReadObject, reading: &Reading) -> Answer {
             CONTENT_RANGE,
             &format!("bytes {first}-{last}/{}", head.size),
         );
-    } else if op.with_checksum {
+    }
+    let is_whole = match op.part_number {
+        Some(_) => reading.range == ByteRange::whole(head.size),
+        None => reading.status == StatusCode::OK,
+    };
+    if let Some(sum) = &reading.part_sum {
+        answer = answer
+            .with_named(sum.algorithm().header(), &sum.to_base64())
+            .with_named("x-amz-checksum-type", ChecksumType::Composite.as_str());
+    } else if op.with_checksum && is_whole {
         for sum in properties.checksums.iter().filter_map(shown) {
             answer = answer
                 .with_named(sum.checksum.algorithm().header(), &sum.to_text())
