@@ -167,7 +167,15 @@ struct Found {
     wrong: String,
 }
 
-/// Plays the worlds of these seeds on all cores until so many went wrong, but not for longer than that. Says
+/// The CPU time of the worlds that have ended: `cutime` and `cstime` of proc_pid_stat(5), in hundredths of a second.
+fn spent() -> Duration {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+    let ticks = fields.skip(13).take(2).map(|it| it.parse::<u64>().unwrap());
+    Duration::from_millis(10 * ticks.sum::<u64>())
+}
+
+/// Plays the worlds of these seeds on all cores until so many went wrong, but not for more CPU time than that. Says
 /// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move: one in six.
 fn search(
     seeds: Range<u64>,
@@ -175,14 +183,14 @@ fn search(
     mutant: Option<Mutant>,
     enough: usize,
 ) -> (u64, Vec<Found>) {
-    let (began, next) = (Instant::now(), AtomicU64::new(seeds.start));
+    let (began, next) = (spent(), AtomicU64::new(seeds.start));
     let (played, found) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let only_pools = asked("SARSEN_SIM_POOLS").is_some();
     let lane = || {
         while found.lock().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             // The first one is played in any case.
-            if seed >= seeds.end || seed > seeds.start && began.elapsed() >= within {
+            if seed >= seeds.end || seed > seeds.start && spent() - began >= within {
                 return;
             }
             let plan = plan_of(seed, mutant);
@@ -212,7 +220,7 @@ fn a_seed_repeats_a_world_to_the_last_message() {
 }
 
 /// The same worlds each time, or those from `SARSEN_SIM_FROM` on: `scripts/test` plays other ones for each
-/// commit, and `scripts/soak` for each run. As many on every machine, so that it finds what another one found.
+/// commit, and `scripts/soak` for each run. `SARSEN_SIM_CPU_S` ends it earlier on a slow machine, if it runs alone.
 #[test]
 #[expect(
     clippy::print_stdout,
@@ -222,7 +230,8 @@ fn worlds_come_to_a_good_end() {
     let from = asked("SARSEN_SIM_FROM").unwrap_or(0);
     let worlds = asked("SARSEN_SIM_WORLDS").unwrap_or(WORLDS);
     let began = Instant::now();
-    let (count, found) = search(from..from + worlds, Duration::MAX, None, WRONG_MAX);
+    let within = asked("SARSEN_SIM_CPU_S").map_or(Duration::MAX, Duration::from_secs);
+    let (count, found) = search(from..from + worlds, within, None, WRONG_MAX);
     println!(
         "{count} worlds from seed {from} on in {:.0?}",
         began.elapsed()
@@ -266,7 +275,7 @@ fn every_mutant_is_caught_again() {
     }
 }
 
-/// Looks for worlds that catch each mutant anew, for so many seconds each as `SARSEN_SIM_HUNT` says.
+/// Looks for worlds that catch each mutant anew, for so many seconds of CPU each as `SARSEN_SIM_HUNT` says.
 #[test]
 #[expect(clippy::print_stdout, reason = "the worlds are the result")]
 fn hunt() {
