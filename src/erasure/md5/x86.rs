@@ -1,4 +1,5 @@
-//! MD5 on x86-64 vectors: sixteen streams side by side with AVX-512, eight with AVX2.
+//! MD5 on x86-64 vectors: sixteen streams side by side with AVX-512, eight with AVX2. On Intel's AVX-512, fewer
+//! streams are faster on shorter vectors, and so is a lone one.
 //!
 //! The only file of this module that holds `unsafe`. A [`Level`] exists only if its instructions
 //! were detected. A vector value is made only in functions that run behind such a level, so the
@@ -8,12 +9,12 @@
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_loadu_si256,
-    _mm256_or_si256, _mm256_permute2x128_si256, _mm256_set1_epi32, _mm256_slli_epi32,
-    _mm256_srli_epi32, _mm256_storeu_si256, _mm256_unpackhi_epi32, _mm256_unpackhi_epi64,
-    _mm256_unpacklo_epi32, _mm256_unpacklo_epi64, _mm256_xor_si256, _mm512_add_epi32,
-    _mm512_loadu_si512, _mm512_rol_epi32, _mm512_set1_epi32, _mm512_shuffle_i32x4,
-    _mm512_storeu_si512, _mm512_ternarylogic_epi32, _mm512_unpackhi_epi32, _mm512_unpackhi_epi64,
-    _mm512_unpacklo_epi32, _mm512_unpacklo_epi64,
+    _mm256_or_si256, _mm256_permute2x128_si256, _mm256_rol_epi32, _mm256_set1_epi32,
+    _mm256_slli_epi32, _mm256_srli_epi32, _mm256_storeu_si256, _mm256_ternarylogic_epi32,
+    _mm256_unpackhi_epi32, _mm256_unpackhi_epi64, _mm256_unpacklo_epi32, _mm256_unpacklo_epi64,
+    _mm256_xor_si256, _mm512_add_epi32, _mm512_loadu_si512, _mm512_rol_epi32, _mm512_set1_epi32,
+    _mm512_shuffle_i32x4, _mm512_storeu_si512, _mm512_ternarylogic_epi32, _mm512_unpackhi_epi32,
+    _mm512_unpackhi_epi64, _mm512_unpacklo_epi32, _mm512_unpacklo_epi64,
 };
 
 use super::Lane;
@@ -25,16 +26,21 @@ pub(super) struct Level(Isa);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Isa {
+    /// With vectors of 256 bits whose instructions take one cycle: a step takes four, fewer than on integers.
+    Avx512Short,
     Avx512,
     Avx2,
 }
 
 impl Level {
     /// What this CPU can do, the fastest first.
-    pub(super) fn detect() -> [Option<Self>; 2] {
-        let avx512 = is_x86_feature_detected!("avx512f");
+    pub(super) fn detect() -> [Option<Self>; 3] {
+        let avx512 = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
+        // Only AMD has SSE4a. From Zen 5 on, its vector instructions take two cycles.
+        let short = !is_x86_feature_detected!("sse4a");
         let avx2 = is_x86_feature_detected!("avx2");
         [
+            (avx512 && short).then_some(Self(Isa::Avx512Short)),
             avx512.then_some(Self(Isa::Avx512)),
             avx2.then_some(Self(Isa::Avx2)),
         ]
@@ -43,7 +49,7 @@ impl Level {
     /// How many streams one call of [`Level::advance`] takes.
     pub(super) fn lanes_max(self) -> usize {
         match self.0 {
-            Isa::Avx512 => 16,
+            Isa::Avx512Short | Isa::Avx512 => 16,
             Isa::Avx2 => 8,
         }
     }
@@ -52,9 +58,11 @@ impl Level {
     /// [`Level::lanes_max`] lanes and leaves others alone.
     pub(super) fn advance(self, lanes: &mut [Lane<'_>], count: usize) {
         match (self.0, lanes) {
+            // SAFETY: AVX-512 F and VL were detected.
+            (Isa::Avx512Short, lanes) if lanes.len() <= 8 => unsafe { eight_short(lanes, count) },
             (_, [lane]) => lane.advance(count),
-            // SAFETY: AVX-512 F was detected.
-            (Isa::Avx512, lanes) => unsafe { sixteen(lanes, count) },
+            // SAFETY: AVX-512 F and VL were detected.
+            (Isa::Avx512Short | Isa::Avx512, lanes) => unsafe { sixteen(lanes, count) },
             // SAFETY: AVX2 was detected.
             (Isa::Avx2, lanes) => unsafe { eight(lanes, count) },
         }
@@ -67,54 +75,67 @@ const G: i32 = 0b1110_0100;
 const H: i32 = 0b1001_0110;
 const I: i32 = 0b0011_1001;
 
-/// One word of sixteen streams.
+/// A [`Word`] of AVX-512, by its instructions to add, make a constant, rotate, and apply a truth table. It may be made
+/// only where the CPU has AVX-512 F and VL.
+macro_rules! word {
+    ($word:ident, $add:ident, $constant:ident, $rotate:ident, $logic:ident) => {
+        impl Word for $word {
+            #[inline(always)]
+            fn add(self, other: Self) -> Self {
+                // SAFETY: there is a word, so the CPU has its instructions.
+                Self(unsafe { $add(self.0, other.0) })
+            }
+
+            #[inline(always)]
+            fn add_constant(self, constant: u32) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $add(self.0, $constant(constant.cast_signed())) })
+            }
+
+            #[inline(always)]
+            fn rotate<const LEFT: i32, const RIGHT: i32>(self) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $rotate::<LEFT>(self.0) })
+            }
+
+            #[inline(always)]
+            fn f(self, y: Self, z: Self) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $logic::<F>(self.0, y.0, z.0) })
+            }
+
+            #[inline(always)]
+            fn g(self, y: Self, z: Self) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $logic::<G>(self.0, y.0, z.0) })
+            }
+
+            #[inline(always)]
+            fn h(self, y: Self, z: Self) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $logic::<H>(self.0, y.0, z.0) })
+            }
+
+            #[inline(always)]
+            fn i(self, y: Self, z: Self) -> Self {
+                // SAFETY: likewise.
+                Self(unsafe { $logic::<I>(self.0, y.0, z.0) })
+            }
+        }
+    };
+}
+
+/// One word of sixteen streams. Made only in [`sixteen`].
 #[derive(Clone, Copy)]
 struct Sixteen(__m512i);
 
-// SAFETY of all methods: a `Sixteen` is made only in `sixteen`, whose caller has AVX-512 F.
-impl Word for Sixteen {
-    #[inline(always)]
-    fn add(self, other: Self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_add_epi32(self.0, other.0) })
-    }
-
-    #[inline(always)]
-    fn add_constant(self, constant: u32) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_add_epi32(self.0, _mm512_set1_epi32(constant.cast_signed())) })
-    }
-
-    #[inline(always)]
-    fn rotate<const LEFT: i32, const RIGHT: i32>(self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_rol_epi32::<LEFT>(self.0) })
-    }
-
-    #[inline(always)]
-    fn f(self, y: Self, z: Self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_ternarylogic_epi32::<F>(self.0, y.0, z.0) })
-    }
-
-    #[inline(always)]
-    fn g(self, y: Self, z: Self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_ternarylogic_epi32::<G>(self.0, y.0, z.0) })
-    }
-
-    #[inline(always)]
-    fn h(self, y: Self, z: Self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_ternarylogic_epi32::<H>(self.0, y.0, z.0) })
-    }
-
-    #[inline(always)]
-    fn i(self, y: Self, z: Self) -> Self {
-        // SAFETY: see above.
-        Self(unsafe { _mm512_ternarylogic_epi32::<I>(self.0, y.0, z.0) })
-    }
-}
+word!(
+    Sixteen,
+    _mm512_add_epi32,
+    _mm512_set1_epi32,
+    _mm512_rol_epi32,
+    _mm512_ternarylogic_epi32
+);
 
 #[target_feature(enable = "avx512f")]
 fn sixteen(lanes: &mut [Lane<'_>], count: usize) {
@@ -243,8 +264,39 @@ impl Word for Eight {
     }
 }
 
+/// The same with the instructions of AVX-512. Made only in [`eight_short`].
+#[derive(Clone, Copy)]
+struct EightShort(__m256i);
+
+word!(
+    EightShort,
+    _mm256_add_epi32,
+    _mm256_set1_epi32,
+    _mm256_rol_epi32,
+    _mm256_ternarylogic_epi32
+);
+
+#[target_feature(enable = "avx512f,avx512vl")]
+fn eight_short(lanes: &mut [Lane<'_>], count: usize) {
+    eight_by(lanes, count, |state, words| {
+        compress(state.map(EightShort), &words.map(EightShort)).map(|word| word.0)
+    });
+}
+
 #[target_feature(enable = "avx2")]
 fn eight(lanes: &mut [Lane<'_>], count: usize) {
+    eight_by(lanes, count, |state, words| {
+        compress(state.map(Eight), &words.map(Eight)).map(|word| word.0)
+    });
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+fn eight_by(
+    lanes: &mut [Lane<'_>],
+    count: usize,
+    compress: impl Fn([__m256i; 4], &[__m256i; 16]) -> [__m256i; 4],
+) {
     let mut inputs: [&[[u8; 64]]; 8] = [&[]; 8];
     let mut columns = [[0u32; 8]; 4];
     for (i, input) in inputs.iter_mut().enumerate() {
@@ -258,11 +310,11 @@ fn eight(lanes: &mut [Lane<'_>], count: usize) {
         }
     }
     // SAFETY: each column has the 32 bytes that are loaded.
-    let mut state = columns.map(|c| Eight(unsafe { _mm256_loadu_si256(c.as_ptr().cast()) }));
+    let mut state = columns.map(|c| unsafe { _mm256_loadu_si256(c.as_ptr().cast()) });
     for block in 0..count {
         let mut words = [state[0]; 16];
         for (half, words) in words.chunks_exact_mut(8).enumerate() {
-            let mut rows = [state[0].0; 8];
+            let mut rows = [state[0]; 8];
             for (row, input) in rows.iter_mut().zip(inputs) {
                 // SAFETY: a block has 64 bytes, of which the first or last 32 are loaded.
                 *row = unsafe { _mm256_loadu_si256(input[block].as_ptr().add(32 * half).cast()) };
@@ -273,7 +325,7 @@ fn eight(lanes: &mut [Lane<'_>], count: usize) {
     }
     for (column, vector) in columns.iter_mut().zip(state) {
         // SAFETY: each column has the 32 bytes that are stored.
-        unsafe { _mm256_storeu_si256(column.as_mut_ptr().cast(), vector.0) };
+        unsafe { _mm256_storeu_si256(column.as_mut_ptr().cast(), vector) };
     }
     for (i, lane) in lanes.iter_mut().take(8).enumerate() {
         *lane.state = columns.map(|column| column[i]);
@@ -283,7 +335,7 @@ fn eight(lanes: &mut [Lane<'_>], count: usize) {
 /// Row `i` of the result holds word `i` of every given row.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn transpose8(rows: [__m256i; 8]) -> [Eight; 8] {
+fn transpose8(rows: [__m256i; 8]) -> [__m256i; 8] {
     let mut pairs = rows;
     for i in [0, 2, 4, 6] {
         pairs[i] = _mm256_unpacklo_epi32(rows[i], rows[i + 1]);
@@ -296,10 +348,10 @@ fn transpose8(rows: [__m256i; 8]) -> [Eight; 8] {
         fours[i + 2] = _mm256_unpacklo_epi64(pairs[i + 1], pairs[i + 3]);
         fours[i + 3] = _mm256_unpackhi_epi64(pairs[i + 1], pairs[i + 3]);
     }
-    let mut words = [Eight(rows[0]); 8];
+    let mut words = rows;
     for j in 0..4 {
-        words[j] = Eight(_mm256_permute2x128_si256::<0x20>(fours[j], fours[4 + j]));
-        words[4 + j] = Eight(_mm256_permute2x128_si256::<0x31>(fours[j], fours[4 + j]));
+        words[j] = _mm256_permute2x128_si256::<0x20>(fours[j], fours[4 + j]);
+        words[4 + j] = _mm256_permute2x128_si256::<0x31>(fours[j], fours[4 + j]);
     }
     words
 }
