@@ -1,4 +1,4 @@
-//! The kernel on x86-64: GFNI with AVX-512, GFNI with AVX2, and AVX2 byte shuffles.
+//! The kernel on x86-64: GFNI or byte shuffles, each with AVX-512 or AVX2.
 //!
 //! The only file of this room that holds `unsafe` for shards. Two things need it: calling a
 //! function that is compiled for instructions which the CPU might lack, and loads and stores
@@ -13,12 +13,13 @@
 #![allow(unsafe_code)]
 
 use std::arch::x86_64::{
-    __m256i, __m512i, _mm_loadu_si128, _mm256_and_si256, _mm256_broadcastsi128_si256,
+    __m128i, __m256i, __m512i, _mm_loadu_si128, _mm256_and_si256, _mm256_broadcastsi128_si256,
     _mm256_gf2p8affine_epi64_epi8, _mm256_loadu_si256, _mm256_set1_epi8, _mm256_set1_epi64x,
     _mm256_setzero_si256, _mm256_shuffle_epi8, _mm256_srli_epi64, _mm256_storeu_si256,
-    _mm256_xor_si256, _mm512_gf2p8affine_epi64_epi8, _mm512_loadu_si512, _mm512_mask_storeu_epi8,
-    _mm512_maskz_loadu_epi8, _mm512_set1_epi64, _mm512_setzero_si512, _mm512_storeu_si512,
-    _mm512_ternarylogic_epi64, _mm512_xor_si512,
+    _mm256_xor_si256, _mm512_and_si512, _mm512_broadcast_i32x4, _mm512_gf2p8affine_epi64_epi8,
+    _mm512_loadu_si512, _mm512_mask_storeu_epi8, _mm512_maskz_loadu_epi8, _mm512_set1_epi8,
+    _mm512_set1_epi64, _mm512_setzero_si512, _mm512_shuffle_epi8, _mm512_srli_epi64,
+    _mm512_storeu_si512, _mm512_ternarylogic_epi64, _mm512_xor_si512,
 };
 
 use types::Geometry;
@@ -47,6 +48,7 @@ pub(super) struct Level(Isa);
 enum Isa {
     Gfni512,
     Gfni256,
+    Avx512,
     Avx2,
 }
 
@@ -55,13 +57,14 @@ type Pass = unsafe fn(&[Row], &[&[u8]], &mut [&mut [u8]], (usize, usize));
 
 impl Level {
     /// What this CPU can do, the fastest first.
-    pub(super) fn detect() -> [Option<Self>; 3] {
+    pub(super) fn detect() -> [Option<Self>; 4] {
         let avx2 = is_x86_feature_detected!("avx2");
         let gfni = is_x86_feature_detected!("gfni");
         let avx512 = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw");
         [
             (gfni && avx512).then_some(Self(Isa::Gfni512)),
             (gfni && avx2).then_some(Self(Isa::Gfni256)),
+            (avx512 && avx2).then_some(Self(Isa::Avx512)),
             avx2.then_some(Self(Isa::Avx2)),
         ]
     }
@@ -70,6 +73,7 @@ impl Level {
         match self.0 {
             Isa::Gfni512 => "gfni-avx512",
             Isa::Gfni256 => "gfni-avx2",
+            Isa::Avx512 => "avx512",
             Isa::Avx2 => "avx2",
         }
     }
@@ -78,7 +82,7 @@ impl Level {
     pub(super) fn transform(self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
         match self.0 {
             // SAFETY: this level was detected, so the CPU has AVX2.
-            Isa::Avx2 => unsafe { super::fourier::encode(data, parity) },
+            Isa::Avx512 | Isa::Avx2 => unsafe { super::fourier::encode(data, parity) },
             Isa::Gfni512 | Isa::Gfni256 => 0,
         }
     }
@@ -122,6 +126,10 @@ impl Level {
             (Isa::Gfni256, 2) => gfni256::<2, 4>,
             (Isa::Gfni256, 3) => gfni256::<3, 2>,
             (Isa::Gfni256, _) => gfni256::<4, 2>,
+            (Isa::Avx512, 1) => avx512::<1, 4>,
+            (Isa::Avx512, 2) => avx512::<2, 4>,
+            (Isa::Avx512, 3) => avx512::<3, 4>,
+            (Isa::Avx512, _) => avx512::<4, 4>,
             (Isa::Avx2, 1) => avx2::<1, 4>,
             (Isa::Avx2, 2) => avx2::<2, 2>,
             (Isa::Avx2, 3) => avx2::<3, 2>,
@@ -214,9 +222,22 @@ unsafe fn step512<const R: usize, const U: usize>(
             }
         }
     }
-    for (output, sums) in outputs.iter_mut().zip(&sums) {
+    // SAFETY: the caller has `64 * U` bytes after `at` in every output.
+    unsafe { store512(outputs, &sums, at) };
+}
+
+/// # Safety
+/// The CPU has AVX-512 F, and `64 * U` bytes from `at` lie within every output.
+#[inline]
+#[target_feature(enable = "avx512f")]
+unsafe fn store512<const R: usize, const U: usize>(
+    outputs: &mut [&mut [u8]],
+    sums: &[[__m512i; U]; R],
+    at: usize,
+) {
+    for (output, sums) in outputs.iter_mut().zip(sums) {
         for (u, sum) in sums.iter().enumerate() {
-            // SAFETY: the caller has `64 * U` bytes after `at` in every output.
+            // SAFETY: the caller's promise.
             unsafe { _mm512_storeu_si512(output.as_mut_ptr().add(at + 64 * u).cast(), *sum) };
         }
     }
@@ -310,6 +331,63 @@ unsafe fn step256<const R: usize, const U: usize>(
 /// Products of one coefficient with 0..16, and with the multiples of 16.
 type Shuffles = [[u8; 16]; 2];
 
+/// The shuffles of the first `R` rows, those of one input side by side.
+#[inline]
+fn shuffles<const R: usize>(rows: &[Row], inputs: usize) -> [[Shuffles; R]; INPUTS_MAX] {
+    let mut shuffles = [[[[0; 16]; 2]; R]; INPUTS_MAX];
+    for (r, row) in rows.iter().enumerate().take(R) {
+        for (shuffles, coefficient) in shuffles.iter_mut().zip(row).take(inputs) {
+            shuffles[r] = NIBBLES[usize::from(*coefficient)];
+        }
+    }
+    shuffles
+}
+
+/// `R` outputs over `window`, `U` vectors of 64 bytes at a time; what is left goes to [`avx2`].
+///
+/// # Safety
+/// The CPU has AVX2 and AVX-512 F and BW; there are `R` rows and outputs; `window` lies within every slice.
+#[target_feature(enable = "avx2,avx512f,avx512bw")]
+unsafe fn avx512<const R: usize, const U: usize>(
+    rows: &[Row],
+    inputs: &[&[u8]],
+    outputs: &mut [&mut [u8]],
+    window: (usize, usize),
+) {
+    let shuffles = shuffles::<R>(rows, inputs.len());
+    let nibble = _mm512_set1_epi8(0x0f);
+    let (mut at, end) = window;
+    while end - at >= 64 * U {
+        let mut sums = [[_mm512_setzero_si512(); U]; R];
+        for (input, shuffles) in inputs.iter().zip(&shuffles) {
+            // SAFETY: `64 * U` bytes are left after `at`.
+            let mut low = unsafe { load512::<U>(input, at) };
+            let mut high = low;
+            for u in 0..U {
+                high[u] = _mm512_and_si512(_mm512_srli_epi64::<4>(low[u]), nibble);
+                low[u] = _mm512_and_si512(low[u], nibble);
+            }
+            for r in 0..R {
+                let [of_low, of_high] = load_shuffles(&shuffles[r]);
+                for u in 0..U {
+                    sums[r][u] = _mm512_ternarylogic_epi64::<XOR_OF_THREE>(
+                        sums[r][u],
+                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(of_low), low[u]),
+                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(of_high), high[u]),
+                    );
+                }
+            }
+        }
+        // SAFETY: likewise.
+        unsafe { store512(outputs, &sums, at) };
+        at += 64 * U;
+    }
+    if at < end {
+        // SAFETY: the CPU has AVX2, and the rest of the window lies within every slice.
+        unsafe { avx2::<R, 2>(rows, inputs, outputs, (at, end)) };
+    }
+}
+
 /// `R` outputs over `window`, `U` vectors of 32 bytes at a time.
 ///
 /// # Safety
@@ -321,12 +399,7 @@ unsafe fn avx2<const R: usize, const U: usize>(
     outputs: &mut [&mut [u8]],
     window: (usize, usize),
 ) {
-    let mut shuffles = [[[[0; 16]; 2]; R]; INPUTS_MAX];
-    for (r, row) in rows.iter().enumerate().take(R) {
-        for (shuffles, coefficient) in shuffles.iter_mut().zip(row).take(inputs.len()) {
-            shuffles[r] = NIBBLES[usize::from(*coefficient)];
-        }
-    }
+    let shuffles = shuffles::<R>(rows, inputs.len());
     let (mut at, end) = window;
     while end - at >= 32 * U {
         // SAFETY: `32 * U` bytes are left after `at`.
@@ -384,16 +457,20 @@ unsafe fn step_shuffle<const R: usize, const U: usize>(
 }
 
 #[inline]
-#[target_feature(enable = "avx2")]
-pub(super) fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
-    let [low, high] = shuffles;
+fn load_shuffles([low, high]: &Shuffles) -> [__m128i; 2] {
     // SAFETY: both arrays have the 16 bytes that are loaded.
-    let (low, high) = unsafe {
-        (
+    unsafe {
+        [
             _mm_loadu_si128(low.as_ptr().cast()),
             _mm_loadu_si128(high.as_ptr().cast()),
-        )
-    };
+        ]
+    }
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+pub(super) fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
+    let [low, high] = load_shuffles(shuffles);
     [
         _mm256_broadcastsi128_si256(low),
         _mm256_broadcastsi128_si256(high),
