@@ -140,6 +140,10 @@ struct End {
 #[async_trait]
 impl Socket for End {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        // A third of all messages, as long as no facts change: heartbeats go with the other two.
+        if matches!(&message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
+            return Ok(());
+        }
         if let Some(to) = node(to).filter(|to| self.nodes.contains(to)) {
             let mut bytes = Vec::with_capacity(message.serialized_len());
             message.serialize(&mut bytes);

@@ -174,7 +174,8 @@ impl Node {
     /// Tells the drives what nothing took along.
     fn flush(&self) {
         self.talk.flush();
-        for seat in self.seats() {
+        let seats = self.seats().into_iter();
+        for seat in seats.filter(|seat| !seat.settling.is_empty()) {
             tokio::spawn(async move {
                 if let Ok(Err(error)) = timeout(CONTROL_WITHIN, seat.flush()).await {
                     tracing::debug!(%error, "settled rows not told");

@@ -49,7 +49,7 @@ pub(crate) struct RemoteSeat {
     pub(crate) words: Arc<Words>,
     roster: Arc<Roster>,
     known: Mutex<Known>,
-    settling: Settling,
+    pub(crate) settling: Settling,
 }
 
 /// What was last heard of the drive.

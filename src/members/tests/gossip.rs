@@ -213,6 +213,16 @@ async fn lost_messages_and_a_stall_make_nobody_look_dead() {
     assert_eq!(before, after, "somebody looked dead for a while");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_talk_without_news_takes_two_messages() {
+    let network = Arc::new(Network::default());
+    let _all = network.cluster(2).await;
+    sleep(Duration::from_millis(1_050)).await;
+    *network.sent.lock() = 0;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(*network.sent.lock(), 2 * 2 * 10, "each begins ten a second");
+}
+
 fn process(node: u64, start: u64) -> ChitchatId {
     let address = format!("[fd00::{node:x}]:1").parse().expect("an address");
     ChitchatId::new(node.to_string(), start, address)
