@@ -175,8 +175,8 @@ struct Reading {
     versioned: bool,
     /// If it is encrypted.
     lock: Option<Lock>,
-    /// That of the part which is asked for, if the object's is made of such.
-    part_sum: Option<Checksum>,
+    /// The checksums that are told, each with the kind of the object's.
+    sums: Vec<(ObjectChecksum, ChecksumType)>,
 }
 
 /// Finds a version, and says whether its bucket ever kept versions. A delete marker is not found
@@ -269,10 +269,16 @@ async fn read(
             (range, StatusCode::PARTIAL_CONTENT)
         }
     };
-    let summed = op.part_number.filter(|_| op.with_checksum);
-    let part_sum = summed.map_or(Ok(None), |number| part_sum(&found, number, lock.as_ref()))?;
+    let is_whole = match op.part_number {
+        Some(_) => range == ByteRange::whole(size),
+        None => status == StatusCode::OK,
+    };
+    let sums = match op.with_checksum {
+        true => sums(&found.properties, op.part_number, is_whole, lock.as_ref())?,
+        false => Vec::new(),
+    };
     Ok(Reading {
-        part_sum,
+        sums,
         found,
         range,
         status,
@@ -337,18 +343,24 @@ fn part(found: &Found, number: u32) -> Result<ByteRange, S3Error> {
     }
 }
 
-/// The checksum of one part. As at AWS, only those are told of which a composite checksum is made.
-fn part_sum(found: &Found, number: u32, lock: Option<&Lock>) -> Result<Option<Checksum>, S3Error> {
-    let Properties {
-        checksums, extents, ..
-    } = &found.properties;
-    let is_composite = checksums.iter().any(|sum| sum.composite.is_some());
-    let extent = (1..)
-        .zip(extents)
-        .find(|(nth, _)| is_composite && *nth == number);
-    let mut sum = extent.and_then(|(_, extent)| extent.checksum.clone());
-    sealing::open_sums(lock, &mut sum)?;
-    Ok(sum.as_ref().and_then(shown).map(|sum| sum.checksum))
+/// The checksums of what is read. As at AWS, a part has one if the object's is made of such.
+fn sums(
+    properties: &Properties,
+    part: Option<u32>,
+    is_whole: bool,
+    lock: Option<&Lock>,
+) -> Result<Vec<(ObjectChecksum, ChecksumType)>, S3Error> {
+    let of_object = properties.checksums.iter();
+    let part = part.filter(|_| of_object.clone().any(|sum| sum.composite.is_some()));
+    let mut extents = (1..).zip(&properties.extents);
+    let extent = part.and_then(|part| extents.find(|(nth, _)| *nth == part));
+    let mut of_part = extent.and_then(|(_, extent)| extent.checksum.clone());
+    sealing::open_sums(lock, &mut of_part)?;
+    if let Some(sum) = of_part.as_ref().and_then(shown) {
+        return Ok(vec![(sum, ChecksumType::Composite)]);
+    }
+    let told = of_object.filter(|_| is_whole).filter_map(shown);
+    Ok(told.map(|sum| (sum, sum.kind)).collect())
 }
 
 /// Everything about an object but its bytes.
@@ -391,20 +403,10 @@ fn described(mut answer: Answer, op: &ReadObject, reading: &Reading) -> Answer {
             &format!("bytes {first}-{last}/{}", head.size),
         );
     }
-    let is_whole = match op.part_number {
-        Some(_) => reading.range == ByteRange::whole(head.size),
-        None => reading.status == StatusCode::OK,
-    };
-    if let Some(sum) = &reading.part_sum {
+    for (sum, kind) in &reading.sums {
         answer = answer
-            .with_named(sum.algorithm().header(), &sum.to_base64())
-            .with_named("x-amz-checksum-type", ChecksumType::Composite.as_str());
-    } else if op.with_checksum && is_whole {
-        for sum in properties.checksums.iter().filter_map(shown) {
-            answer = answer
-                .with_named(sum.checksum.algorithm().header(), &sum.to_text())
-                .with_named("x-amz-checksum-type", sum.kind.as_str());
-        }
+            .with_named(sum.checksum.algorithm().header(), &sum.to_text())
+            .with_named("x-amz-checksum-type", kind.as_str());
     }
     overridden(answer, &op.overrides)
 }
