@@ -2,10 +2,9 @@
 
 import base64
 import hashlib
-import zlib
 from datetime import datetime, timezone
 
-from harness import KIB, MIB, body, check, equal, refused, sha256
+from harness import KIB, MIB, body, check, crc32, equal, refused, sha256
 from tag_checks import tags
 from version_checks import put, switch, versioned
 
@@ -133,7 +132,7 @@ def checksums_are_kept_or_made_anew(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     data = body("sums", 200 * KIB)
-    crc = base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
+    crc = crc32(data)
     sha = base64.b64encode(hashlib.sha256(data).digest()).decode()
     s3.put_object(Bucket=bucket, Key="s", Body=data, ChecksumAlgorithm="CRC32")
     source = {"Bucket": bucket, "Key": "s"}

@@ -8,18 +8,13 @@ import io
 import os
 import signal
 import time
-import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 from botocore.auth import HmacV1Auth, S3SigV4QueryAuth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from edge_checks import Answer, head, wire
-from harness import MIB, PASSWORD, REGION, USER, Server, body, check, equal, refused, sha256, sign, soon
-
-
-def crc32(data):
-    return base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
+from harness import MIB, PASSWORD, REGION, USER, Server, body, check, crc32, equal, refused, sha256, sign, soon
 
 
 def link(server, path, **query):

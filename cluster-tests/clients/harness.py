@@ -1,5 +1,6 @@
 """A real server on four temporary directories, and what every check needs to talk to it."""
 
+import base64
 import contextlib
 import hashlib
 import hmac
@@ -16,6 +17,7 @@ import sys
 import tempfile
 import time
 import urllib.parse
+import zlib
 from datetime import datetime, timedelta, timezone
 
 import boto3
@@ -60,6 +62,11 @@ def short(value):
 def body(seed, size):
     """Bytes that depend on `seed` alone, so that an oracle need not keep them."""
     return random.Random(f"{seed}/{size}").randbytes(size)
+
+
+def crc32(data):
+    """As S3 writes it."""
+    return base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
 
 
 def refused(code, call, *arguments, **named):

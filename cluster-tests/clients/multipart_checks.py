@@ -9,7 +9,7 @@ import time
 import zlib
 
 from boto3.s3.transfer import TransferConfig
-from harness import MIB, Server, body, check, equal, refused, shard_files
+from harness import MIB, Server, body, check, crc32, equal, refused, shard_files
 
 PART = 5 * MIB
 
@@ -195,7 +195,7 @@ def checksums_of_parts_make_that_of_the_object(server):
         equal((head[field], head["ChecksumType"]), (f"{made}-2", "COMPOSITE"), f"head {key}")
     upload = begin(s3, bucket, "full", ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
     done = send(s3, bucket, "full", upload, parts, ChecksumAlgorithm="CRC32")
-    want = base64.b64encode(zlib.crc32(whole).to_bytes(4, "big")).decode()
+    want = crc32(whole)
     refused("BadDigest", finish, s3, bucket, "full", upload, done, ChecksumCRC32="AAAAAA==", ChecksumType="FULL_OBJECT")
     refused("InvalidRequest", finish, s3, bucket, "full", upload, done, ChecksumType="COMPOSITE")
     answer = finish(s3, bucket, "full", upload, done, ChecksumCRC32=want, ChecksumType="FULL_OBJECT")
@@ -262,9 +262,6 @@ def a_part_that_is_read_comes_with_a_checksum_of_its_bytes_or_none(server):
         got["Body"].read()
         return got.get("ChecksumCRC32"), got.get("ChecksumType")
 
-    def crc(data):
-        return base64.b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()
-
     for sealing in ({}, {"ServerSideEncryption": "aws:kms"}):
         for kind in ("COMPOSITE", "FULL_OBJECT"):
             for parts in ({3: b"alone"}, {2: body("summed", PART), 7: b"last"}, {1: body("summed", PART), 2: b""}):
@@ -272,9 +269,9 @@ def a_part_that_is_read_comes_with_a_checksum_of_its_bytes_or_none(server):
                 finish(s3, bucket, "k", upload, send(s3, bucket, "k", upload, parts, ChecksumAlgorithm="CRC32"), ChecksumType=kind)
                 for number, data in enumerate(parts.values(), 1):
                     has_one = kind == "COMPOSITE" or data == b"".join(parts.values())
-                    equal(told("k", number), (crc(data), kind) if has_one else (None, None), f"{kind} {sealing}: {number} of {list(parts)}")
+                    equal(told("k", number), (crc32(data), kind) if has_one else (None, None), f"{kind} {sealing}: {number} of {list(parts)}")
     s3.put_object(Bucket=bucket, Key="whole", Body=b"whole", ChecksumAlgorithm="CRC32")
-    equal(told("whole", 1), (crc(b"whole"), "FULL_OBJECT"), "an object written whole")
+    equal(told("whole", 1), (crc32(b"whole"), "FULL_OBJECT"), "an object written whole")
 
 
 @check

@@ -1,9 +1,6 @@
 """Tags, attributes and ACLs of objects, through boto3."""
 
-import base64
-import zlib
-
-from harness import KIB, MIB, body, check, equal, refused
+from harness import KIB, MIB, body, check, crc32, equal, refused
 from version_checks import put, switch, versioned
 
 
@@ -96,7 +93,7 @@ def attributes_tell_what_is_asked(server):
     made = s3.put_object(Bucket=bucket, Key="k", Body=data, ChecksumAlgorithm="CRC32", StorageClass="REDUCED_REDUNDANCY")
     every = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
     told = s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=every)
-    crc = base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
+    crc = crc32(data)
     equal({name: told.get(name) for name in every},
           {"ETag": made["ETag"].strip('"'), "Checksum": {"ChecksumCRC32": crc, "ChecksumType": "FULL_OBJECT"},
            "ObjectParts": None, "StorageClass": "REDUCED_REDUNDANCY", "ObjectSize": len(data)}, "all")
