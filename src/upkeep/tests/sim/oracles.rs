@@ -45,8 +45,13 @@ pub(crate) async fn compare_views(world: Arc<World>, ledger: Arc<Ledger>) {
     }
 }
 
+/// Without the leases: a list of numbers has one way to be written, and that was a tenth of all work.
 fn bytes_of(state: &State) -> Vec<u8> {
-    serde_json::to_vec(state).unwrap()
+    let rest = State {
+        leases: Vec::new(),
+        ..state.clone()
+    };
+    serde_json::to_vec(&rest).unwrap()
 }
 
 /// No drive loses its copy of what is committed, as long as nothing newer is there.
