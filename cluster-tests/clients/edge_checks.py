@@ -416,6 +416,7 @@ def a_client_that_falls_silent_does_not_keep_its_turn():
             time.sleep(0.5)
             answer, last = ask(server, head(server, "GET", f"/{bucket}") + b"\r\n")
             equal((answer.status, answer.code, last), (503, "SlowDown", True), "no turn left")
+            equal(len(answer.headers["x-amz-request-id"]), 16, "it has an id as all answers")
             stop = threading.Event()
 
             def dribble():

@@ -45,7 +45,7 @@ def logs_are_json_and_hold_no_secret():
 
 @check
 def an_answers_id_leads_to_its_log_lines():
-    with Server(flags=["--json"], variables={"SARSEN_LOG": "info"}) as server:
+    with Server(flags=["--json"], variables={"SARSEN_LOG": "s3=warn"}) as server:
         s3 = server.client(**NO_RETRIES)
         bucket = server.bucket(s3)
         for drive in server.drives[:2]:

@@ -5,7 +5,8 @@ import subprocess
 import sys
 import time
 
-from harness import check, equal, soon
+from fault_checks import logged
+from harness import LEVEL, check, equal, soon
 from lab import PORTS, Lab
 from plan import needs
 
@@ -65,21 +66,26 @@ def a_node_is_not_ready_to_stop_while_others_need_it():
 
 
 def writes_around_a_cut(size, ends):
-    """Gossip goes around the link, so both ends keep their slots. `ends` chooses them."""
+    """Gossip goes around the link, so both ends keep their slots. `ends` chooses them. A request's id goes around it, too."""
     with Lab(4, 4, network=True) as lab:
+        for node in lab.nodes:
+            node.variables["SARSEN_LOG"] = LEVEL.get("SARSEN_LOG", "info") + ",store::travel=debug"
         lab.start()
         lab.healed()
         one, two = ends(lab.leader(), *lab.others(lab.leader()))[:2]
         lab.network.cut(one, two)
         time.sleep(NOTICE_SECONDS)
+        ids = []
         for writer, reader in [(one, two), (two, one)]:
             bucket = writer.bucket()
             for number in range(20):
                 key, data = f"{writer.number}/{number}", bytes([number]) * size
-                writer.s3.put_object(Bucket=bucket, Key=key, Body=data)
+                ids.append((reader, writer.s3.put_object(Bucket=bucket, Key=key, Body=data)["ResponseMetadata"]["RequestId"]))
                 equal(reader.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"{key} through {reader}")
                 writer.s3.delete_object(Bucket=bucket, Key=key)
             reader.s3.delete_bucket(Bucket=bucket)
+        # The other end holds a quarter of the keys.
+        equal(any(logged(*told) for told in ids), True, "the holder of a key names the request")
 
 
 @check

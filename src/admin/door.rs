@@ -4,11 +4,14 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use access::{Access, Asker, Begun, Caller, Identified, Served, to_its_end};
+use access::{
+    Access, Asker, Begun, Caller, Identified, REQUEST_ID, Served, new_request, request_span,
+    to_its_end,
+};
 use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, Verified};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{AUTHORIZATION, CONNECTION, HeaderName, SERVER};
+use http::header::{AUTHORIZATION, CONNECTION, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -20,6 +23,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tracing::Instrument;
 use types::Timestamp;
 
 use crate::absent::absent;
@@ -40,7 +44,6 @@ const OWN_CALLS_MAX: usize = 3;
 /// How long a body may take to come.
 const BODY_WAIT: Duration = Duration::from_secs(10);
 const VERSION: &str = "/minio/admin/v3/";
-pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 
 /// The admin API.
 pub struct Door {
@@ -89,9 +92,11 @@ impl Door {
     async fn serve(&self, request: Request<Incoming>, caller: Caller) -> Answer {
         let (head, incoming) = request.into_parts();
         let has_body = !incoming.is_end_stream();
-        let request_id = request_id();
+        let id = new_request();
+        let request_id = id.to_string();
         let mut served = Served::default();
-        let answered = self.answer(&head, incoming, caller, &mut served).await;
+        let answered = self.answer(&head, incoming, caller, &mut served);
+        let answered = answered.instrument(request_span(id)).await;
         let refused = answered.is_err();
         served.note(answered.as_ref().err(), &head);
         let mut answer = answered.unwrap_or_else(|error| refuse(&error, &head, &request_id));
@@ -379,10 +384,6 @@ fn refuse(error: &S3Error, head: &Parts, request_id: &str) -> Answer {
     let mut answer = call::json(document.to_string());
     *answer.status_mut() = error.code.status();
     answer
-}
-
-pub(crate) fn request_id() -> String {
-    format!("{:016X}", getrandom::u64().unwrap_or_default())
 }
 
 pub(crate) fn now() -> Timestamp {

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{Access, Caller, DIRECTORY, Served};
+use access::{Access, Caller, DIRECTORY, REQUEST_ID, Served, new_request, request_span};
 use auth::{
     Action, Context, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session, Verified,
 };
@@ -19,11 +19,12 @@ use hyper::body::Incoming;
 use ledger::{Command, Credential, Ledger, State};
 use s3wire::{Domains, ErrorCode, Grant, NewSession, Query, S3Error, assume_role_result};
 use sha2::{Digest, Sha256};
+use tracing::Instrument;
 use types::Timestamp;
 
 use crate::call::{Answer, of_ledger};
 use crate::certificate;
-use crate::door::{REQUEST_ID, now, request_id, whole};
+use crate::door::{now, whole};
 use crate::ldap::Ldap;
 use crate::openid::{self, OpenId};
 use crate::plugin::{self, Plugin};
@@ -117,9 +118,11 @@ impl TokenService {
     /// Answers one request.
     pub async fn call(&self, request: Request<Incoming>, caller: Caller) -> Answer {
         let (head, incoming) = request.into_parts();
-        let id = request_id();
+        let id = new_request();
+        let (span, id) = (request_span(id), id.to_string());
         let mut served = Served::default();
-        let answered = self.answer(&head, incoming, caller, &id, &mut served).await;
+        let answered = self.answer(&head, incoming, caller, &id, &mut served);
+        let answered = answered.instrument(span).await;
         let refused = answered.as_ref().err().map(|error| error.code.status());
         served.note(answered.as_ref().err(), &head);
         let document = answered.unwrap_or_else(|error| error.to_sts_xml(&id));

@@ -9,7 +9,7 @@ use drive::Identity;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tonic::{Code, Response, Status};
-use types::NodeId;
+use types::{NodeId, RequestId};
 
 use crate::credentials::Credentials;
 use crate::fault::Words;
@@ -89,6 +89,18 @@ impl Peers {
         request: Bytes,
         within: Duration,
     ) -> Result<Bytes, CallError> {
+        self.call_for(None, to, service, request, within).await
+    }
+
+    /// The same for the request of a client, which the other node is told ([`Answers::span`](crate::Answers::span)).
+    pub async fn call_for(
+        &self,
+        cause: Option<RequestId>,
+        to: NodeId,
+        service: Service,
+        request: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, CallError> {
         let node = self.nodes.get(&to);
         let node = node.ok_or_else(|| CallError::Unreached(format!("{to} is no other node")))?;
         if request.len() > Self::CALL_LEN_MAX {
@@ -98,6 +110,7 @@ impl Peers {
         let request = CallRequest {
             service: service.number(),
             body: request,
+            cause: cause.map(RequestId::as_u64),
         };
         let mut connected = false;
         let call = async {
@@ -134,7 +147,11 @@ impl Peers {
     pub fn tell(&self, to: NodeId, service: Service, body: Bytes) {
         if let Some(node) = self.nodes.get(&to) {
             let service = service.number();
-            node.tell(CallRequest { service, body });
+            node.tell(CallRequest {
+                service,
+                body,
+                cause: None,
+            });
         }
     }
 

@@ -15,7 +15,8 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
-use types::NodeId;
+use tracing::Span;
+use types::{NodeId, RequestId};
 
 use crate::credentials::node_of;
 use crate::holding::Streams;
@@ -77,6 +78,11 @@ pub type Answer = Pin<Box<dyn Future<Output = Result<Bytes, Refusal>> + Send>>;
 pub trait Answers: Send + Sync + 'static {
     /// Answers one call. It is carried through even if the caller gives up.
     fn answer(&self, from: NodeId, request: Bytes) -> Answer;
+
+    /// The span in which it answers what is asked for the request of a client.
+    fn span(&self, _cause: RequestId) -> Span {
+        Span::none()
+    }
 }
 
 /// A pool, a set of it, and a place in that.

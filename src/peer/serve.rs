@@ -8,7 +8,8 @@ use futures_util::stream::{self, Stream};
 use hyper::body::Incoming;
 use tonic::body::Body;
 use tonic::{Request, Response, Status as Refused, Streaming};
-use types::NodeId;
+use tracing::{Instrument, Span};
+use types::{NodeId, RequestId};
 
 use crate::answering::{Interview, Seated, register_of, unreadable};
 use crate::bulk::{self, Messages};
@@ -38,14 +39,19 @@ impl Session {
         &self,
         call: wire::CallRequest,
     ) -> Result<wire::CallAnswer, Refused> {
-        let wire::CallRequest { service, body } = call;
+        let wire::CallRequest {
+            service,
+            body,
+            cause,
+        } = call;
         let service = Service::from_number(service)
             .ok_or_else(|| Refused::failed_precondition(format!("no service {service}")))?;
         let answers = self.host.service(service);
         let answers = answers.ok_or_else(|| Refused::failed_precondition("starting"))?;
+        let span = cause.map_or_else(Span::none, |cause| answers.span(RequestId::new(cause)));
         // In a task of its own: a caller that gives up resets the stream, and what was begun must not
         // end half-way.
-        let answer = tokio::spawn(answers.answer(self.from, body)).await;
+        let answer = tokio::spawn(answers.answer(self.from, body).instrument(span)).await;
         let answer = answer.map_err(|error| Refused::internal(error.to_string()))?;
         let body = answer.map_err(|refusal| Refused::failed_precondition(refusal.0))?;
         Ok(wire::CallAnswer { body })

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use access::{Access, Asker, Begun, Caller, Identified, Served, to_its_end};
+use access::{
+    Access, Asker, Begun, Caller, Identified, REQUEST_ID, Served, new_request, request_span,
+    to_its_end,
+};
 use auth::{Action, Context, Endpoint, Identity, RequestView, Resource};
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HOST, HeaderName, SERVER};
@@ -31,7 +34,6 @@ use crate::quota::Quotas;
 use crate::route::needed;
 use crate::{attributes, bucket, copy, form, list, multipart, object, tagging, uploads};
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 
 /// What a door is made of.
@@ -209,12 +211,14 @@ impl Door {
     /// The answer to a request that waited too long for its turn.
     pub fn slow_down(request: &Request<Incoming>) -> Response<AnswerBody> {
         let error = S3Error::from(ErrorCode::SlowDown);
+        let id = new_request().to_string();
         let answer = if request.method() == Method::HEAD {
             Answer::empty(error.code.status())
         } else {
-            let document = error.to_xml(request.uri().path(), &request_id(), "");
+            let document = error.to_xml(request.uri().path(), &id, "");
             Answer::xml(error.code.status(), document)
         };
+        let answer = answer.with(REQUEST_ID, &id);
         answer.with(CONNECTION, "close").finish()
     }
 
@@ -249,8 +253,8 @@ impl Door {
         caller: Caller,
     ) -> Response<AnswerBody> {
         let (head, incoming) = request.into_parts();
-        let request_id = request_id();
-        let span = tracing::info_span!("request", request_id);
+        let id = new_request();
+        let (request_id, span) = (id.to_string(), request_span(id));
         let arrival = Arrival::of(&incoming, self.body_wait, &self.crowded);
         // Whoever asks whether to send nothing is not told to go on. awscli and boto3 take no heed
         // of that, and misread whatever comes next on the connection.
@@ -486,14 +490,6 @@ pub(crate) fn url_of(head: &Parts, caller: Caller) -> String {
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
     let scheme = if caller.secure { "https" } else { "http" };
     format!("{scheme}://{}{}", host.unwrap_or_default(), head.uri.path())
-}
-
-/// Sixteen hexadecimal digits, as S3's ids look.
-fn request_id() -> String {
-    let mut bytes = [0; 8];
-    // Without randomness an id is useless, but a request is still served.
-    let _ = getrandom::fill(&mut bytes);
-    format!("{:016X}", u64::from_be_bytes(bytes))
 }
 
 pub(crate) fn now() -> Timestamp {

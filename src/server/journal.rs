@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::request_of;
 use admin::Traced;
 use parking_lot::Mutex;
 use s3wire::iso8601;
@@ -13,6 +14,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use tracing_subscriber::registry::LookupSpan;
 use types::Timestamp;
 
 use crate::cluster::clock_ms;
@@ -113,8 +115,8 @@ impl Line {
 /// Writes a journal whenever something is logged.
 pub(crate) struct Scribe(pub(crate) Arc<Journal>);
 
-impl<S: Subscriber> Layer<S> for Scribe {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Scribe {
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let meta = event.metadata();
         // To tell such lines would make more of them, for ever.
         if *meta.level() > Level::INFO {
@@ -122,6 +124,9 @@ impl<S: Subscriber> Layer<S> for Scribe {
         }
         let mut text = Text::default();
         event.record(&mut text);
+        if let Some(id) = context.event_span(event).as_ref().and_then(request_of) {
+            let _ = write!(text.fields, " request_id={id}");
+        }
         self.0.write(Line {
             at: Timestamp::from_millis(clock_ms()),
             level: *meta.level(),
@@ -184,5 +189,9 @@ mod tests {
             panic!("one line was told")
         };
         assert_eq!((line.level, text(&line).as_str()), (Level::WARN, "more"));
+        let request = access::request_span(types::RequestId::new(0xab));
+        request.in_scope(|| tracing::warn!("refused"));
+        let (last, _) = journal.listen(1);
+        assert_eq!(text(&last[0]), "refused request_id=00000000000000AB");
     }
 }

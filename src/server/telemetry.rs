@@ -57,8 +57,11 @@ fn filter(text: &str) -> Result<Targets, Error> {
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
         return Err(wrong(format!("{word:?} is no level")));
     }
-    text.parse()
-        .map_err(|reason: ParseError| wrong(reason.to_string()))
+    let asked: Targets = text
+        .parse()
+        .map_err(|reason: ParseError| wrong(reason.to_string()))?;
+    // Whichever lines are logged, they name their request.
+    Ok(asked.with_target("access::request", LevelFilter::ERROR))
 }
 
 #[cfg(test)]

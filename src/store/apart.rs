@@ -6,6 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tracing::Instrument;
 
 /// Items that are made and wait to be taken. Either side that finds none, or no room, sleeps; the
 /// more fit between, the longer each runs.
@@ -33,6 +34,7 @@ pub(crate) fn apart<T: Send + 'static>(
             }
         }
     };
+    let make = make.in_current_span();
     let thread = tokio::task::spawn_blocking(move || runtime.block_on(make));
     stream::unfold((taken, thread), |(mut taken, mut thread)| async move {
         if let Some(item) = taken.recv().await {

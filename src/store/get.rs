@@ -10,6 +10,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use quorum::ReadDecision;
 use tokio::runtime::Handle;
+use tracing::Instrument;
 use types::{ByteRange, DataId, Head, Kind, Placed, Slot, VersionId};
 
 use crate::apart::apart;
@@ -431,7 +432,8 @@ impl Source {
             };
             // In a task: a read that is ahead stands still with its client, and a lookup may have the key's turn.
             let source = Arc::clone(&self);
-            let now = tokio::spawn(async move { source.look_up(shards.proof).await });
+            let now = async move { source.look_up(shards.proof).await };
+            let now = tokio::spawn(now.in_current_span());
             if let Ok(Some(now)) = now.await
                 && now.data != shards.data
             {

@@ -232,6 +232,8 @@ impl Store {
                 Err(ODD)
             }
         };
+        let error = answer.as_ref().err().map(tracing::field::display);
+        tracing::debug!(error, "an errand is answered");
         pack(&answer)
     }
 

@@ -10,6 +10,7 @@ mod name;
 mod node;
 mod order;
 mod range;
+mod request;
 mod time;
 mod version;
 
@@ -20,5 +21,6 @@ pub use name::{BucketName, NameError, ObjectKey};
 pub use node::{NodeId, StartId};
 pub use order::{BucketId, Epoch, Order, Slot, VersionId};
 pub use range::{ByteRange, RangeError, RangeSpec};
+pub use request::RequestId;
 pub use time::{Timestamp, duration};
 pub use version::{Etag, Head, Kind, Placed, StorageClass};

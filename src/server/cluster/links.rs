@@ -10,7 +10,8 @@ use ledger::{Ledger, Wire, WireError};
 use members::{Members, Post};
 use peer::{Answer, Answers, CallError, Peers, Refusal, Service};
 use store::Store;
-use types::NodeId;
+use tracing::Span;
+use types::{NodeId, RequestId};
 
 /// The ledger's calls to other nodes.
 pub(crate) struct LedgerWire(pub(crate) Arc<Peers>);
@@ -63,6 +64,10 @@ impl Answers for StoreAnswers {
             let answer = upkeep::answer_errand(&terms, &store, request).await;
             answer.map_err(|why| Refusal(why.to_owned()))
         })
+    }
+
+    fn span(&self, cause: RequestId) -> Span {
+        access::request_span(cause)
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use members::Members;
 use peer::{Answer, Answers, CallError, Peers, Refusal, Service};
-use types::NodeId;
+use tracing::Span;
+use types::{NodeId, RequestId};
 
 /// How long an errand may take: a commit waits for its turn and for its drives, and says so within that.
 const ERRAND_WITHIN: Duration = Duration::from_secs(45);
@@ -37,14 +38,14 @@ impl Relay {
 
     /// Sends an errand to a node, which hears it once at most.
     pub(crate) async fn send(&self, to: NodeId, errand: Bytes) -> Result<Bytes, CallError> {
-        let peers = &self.peers;
-        let call = peers.call(to, Service::Store, errand.clone(), ERRAND_WITHIN);
+        let (peers, cause) = (&self.peers, access::current_request());
+        let call = peers.call_for(cause, to, Service::Store, errand.clone(), ERRAND_WITHIN);
         let third = match call.await {
             Err(error @ CallError::Unreached(_)) => self.third(to).ok_or(error)?,
             heard => return heard,
         };
         let request = behind(&to.as_u64().to_be_bytes(), &errand);
-        let call = peers.call(third, Service::Relay, request, ERRAND_WITHIN);
+        let call = peers.call_for(cause, third, Service::Relay, request, ERRAND_WITHIN);
         unpack(&call.await?)
     }
 
@@ -70,8 +71,14 @@ impl Answers for Relay {
                 return Err(Refusal("a third node does not reach it either".to_owned()));
             };
             let errand = request.slice(size_of::<u64>()..);
-            pack(peers.call(to, Service::Store, errand, ERRAND_WITHIN).await)
+            let cause = access::current_request();
+            let call = peers.call_for(cause, to, Service::Store, errand, ERRAND_WITHIN);
+            pack(call.await)
         })
+    }
+
+    fn span(&self, cause: RequestId) -> Span {
+        access::request_span(cause)
     }
 }
 

@@ -17,7 +17,6 @@ use crate::listen::Caller;
 
 /// How others say that a client was gone before its answer.
 const CLIENT_GONE: u16 = 499;
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 
 /// One request and its answer. It has secrets in it, and is shown only by what leaves them out.
 pub(crate) struct Exchange {
@@ -248,7 +247,7 @@ impl Exchange {
         let claims = session.map(|session| {
             json!({ "accessKey": session.access_key, "parent": parent, "exp": session.ends_ms / 1000 })
         });
-        let id = self.answered.get(REQUEST_ID);
+        let id = self.answered.get(access::REQUEST_ID);
         let entry = json!({
             "version": "1",
             "deploymentid": scene.deployment,
