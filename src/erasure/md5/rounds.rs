@@ -2,7 +2,12 @@
 //! stream in each lane.
 
 use std::array;
+#[cfg(not(target_arch = "x86_64"))]
+use std::convert::identity as ahead;
 use std::hint::black_box;
+
+#[cfg(target_arch = "x86_64")]
+use super::x86::ahead;
 
 /// A 32-bit word of one stream, or of several streams side by side.
 pub(super) trait Word: Copy {
@@ -12,14 +17,14 @@ pub(super) trait Word: Copy {
     fn add_constant(self, constant: u32) -> Self;
     /// Rotated left by `LEFT` bits; `RIGHT` is `32 − LEFT`.
     fn rotate<const LEFT: i32, const RIGHT: i32>(self) -> Self;
-    /// `(self & y) | (!self & z)`; `self` is the word that was computed last.
-    fn f(self, y: Self, z: Self) -> Self;
-    /// `(self & z) | (y & !z)`.
-    fn g(self, y: Self, z: Self) -> Self;
-    /// `self ^ y ^ z`.
-    fn h(self, y: Self, z: Self) -> Self;
-    /// `y ^ (self | !z)`.
-    fn i(self, y: Self, z: Self) -> Self;
+    /// `sum + ((self & y) | (!self & z))`; `self` is the word that was computed last.
+    fn f(self, y: Self, z: Self, sum: Self) -> Self;
+    /// `sum + ((self & z) | (y & !z))`.
+    fn g(self, y: Self, z: Self, sum: Self) -> Self;
+    /// `sum + (self ^ y ^ z)`.
+    fn h(self, y: Self, z: Self, sum: Self) -> Self;
+    /// `sum + (y ^ (self | !z))`.
+    fn i(self, y: Self, z: Self, sum: Self) -> Self;
 }
 
 impl Word for u32 {
@@ -35,21 +40,21 @@ impl Word for u32 {
         self.rotate_left(LEFT.cast_unsigned())
     }
 
-    fn f(self, y: Self, z: Self) -> Self {
-        z ^ (self & (y ^ z))
+    fn f(self, y: Self, z: Self, sum: Self) -> Self {
+        ahead(sum).add(z ^ (self & (y ^ z)))
     }
 
-    fn g(self, y: Self, z: Self) -> Self {
+    fn g(self, y: Self, z: Self, sum: Self) -> Self {
         // A sum of bits that never meet: its parts need not wait for each other.
-        (self & z).wrapping_add(y & !z)
+        ahead(sum.add(y & !z)).add(self & z)
     }
 
-    fn h(self, y: Self, z: Self) -> Self {
-        self ^ (y ^ z)
+    fn h(self, y: Self, z: Self, sum: Self) -> Self {
+        ahead(sum).add(self ^ ahead(y ^ z))
     }
 
-    fn i(self, y: Self, z: Self) -> Self {
-        y ^ (self | !z)
+    fn i(self, y: Self, z: Self, sum: Self) -> Self {
+        ahead(sum).add(y ^ (self | !z))
     }
 }
 
@@ -79,37 +84,37 @@ pub(super) fn compress<W: Word>(state: [W; 4], words: &[W; 16]) -> [W; 4] {
         words[(first + stride * i) & 15].add_constant(sines[from + i])
     };
     for i in [0, 4, 8, 12] {
-        a = step::<W, 7, 25>(a, b, b.f(c, d), input(0, 1, 0, i));
-        d = step::<W, 12, 20>(d, a, a.f(b, c), input(0, 1, 0, i + 1));
-        c = step::<W, 17, 15>(c, d, d.f(a, b), input(0, 1, 0, i + 2));
-        b = step::<W, 22, 10>(b, c, c.f(d, a), input(0, 1, 0, i + 3));
+        a = step::<W, 7, 25>(b, b.f(c, d, a.add(input(0, 1, 0, i))));
+        d = step::<W, 12, 20>(a, a.f(b, c, d.add(input(0, 1, 0, i + 1))));
+        c = step::<W, 17, 15>(d, d.f(a, b, c.add(input(0, 1, 0, i + 2))));
+        b = step::<W, 22, 10>(c, c.f(d, a, b.add(input(0, 1, 0, i + 3))));
     }
     for i in [0, 4, 8, 12] {
-        a = step::<W, 5, 27>(a, b, b.g(c, d), input(16, 5, 1, i));
-        d = step::<W, 9, 23>(d, a, a.g(b, c), input(16, 5, 1, i + 1));
-        c = step::<W, 14, 18>(c, d, d.g(a, b), input(16, 5, 1, i + 2));
-        b = step::<W, 20, 12>(b, c, c.g(d, a), input(16, 5, 1, i + 3));
+        a = step::<W, 5, 27>(b, b.g(c, d, a.add(input(16, 5, 1, i))));
+        d = step::<W, 9, 23>(a, a.g(b, c, d.add(input(16, 5, 1, i + 1))));
+        c = step::<W, 14, 18>(d, d.g(a, b, c.add(input(16, 5, 1, i + 2))));
+        b = step::<W, 20, 12>(c, c.g(d, a, b.add(input(16, 5, 1, i + 3))));
     }
     for i in [0, 4, 8, 12] {
-        a = step::<W, 4, 28>(a, b, b.h(c, d), input(32, 3, 5, i));
-        d = step::<W, 11, 21>(d, a, a.h(b, c), input(32, 3, 5, i + 1));
-        c = step::<W, 16, 16>(c, d, d.h(a, b), input(32, 3, 5, i + 2));
-        b = step::<W, 23, 9>(b, c, c.h(d, a), input(32, 3, 5, i + 3));
+        a = step::<W, 4, 28>(b, b.h(c, d, a.add(input(32, 3, 5, i))));
+        d = step::<W, 11, 21>(a, a.h(b, c, d.add(input(32, 3, 5, i + 1))));
+        c = step::<W, 16, 16>(d, d.h(a, b, c.add(input(32, 3, 5, i + 2))));
+        b = step::<W, 23, 9>(c, c.h(d, a, b.add(input(32, 3, 5, i + 3))));
     }
     for i in [0, 4, 8, 12] {
-        a = step::<W, 6, 26>(a, b, b.i(c, d), input(48, 7, 0, i));
-        d = step::<W, 10, 22>(d, a, a.i(b, c), input(48, 7, 0, i + 1));
-        c = step::<W, 15, 17>(c, d, d.i(a, b), input(48, 7, 0, i + 2));
-        b = step::<W, 21, 11>(b, c, c.i(d, a), input(48, 7, 0, i + 3));
+        a = step::<W, 6, 26>(b, b.i(c, d, a.add(input(48, 7, 0, i))));
+        d = step::<W, 10, 22>(a, a.i(b, c, d.add(input(48, 7, 0, i + 1))));
+        c = step::<W, 15, 17>(d, d.i(a, b, c.add(input(48, 7, 0, i + 2))));
+        b = step::<W, 21, 11>(c, c.i(d, a, b.add(input(48, 7, 0, i + 3))));
     }
     let [a0, b0, c0, d0] = state;
     [a0.add(a), b0.add(b), c0.add(c), d0.add(d)]
 }
 
-/// `b + (a + input + mix <<< LEFT)`; `mix` depends on the step before and is added last.
+/// `last + (sum <<< LEFT)`.
 #[inline(always)]
-fn step<W: Word, const LEFT: i32, const RIGHT: i32>(a: W, b: W, mix: W, input: W) -> W {
-    a.add(input).add(mix).rotate::<LEFT, RIGHT>().add(b)
+fn step<W: Word, const LEFT: i32, const RIGHT: i32>(last: W, sum: W) -> W {
+    sum.rotate::<LEFT, RIGHT>().add(last)
 }
 
 /// The sixteen little-endian words of a block.

@@ -7,6 +7,7 @@
 //! read whole blocks of 64 bytes, by their type. Tests compare every level with RFC 1321.
 #![allow(unsafe_code)]
 
+use std::arch::asm;
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_loadu_si256,
     _mm256_or_si256, _mm256_permute2x128_si256, _mm256_rol_epi32, _mm256_set1_epi32,
@@ -69,6 +70,15 @@ impl Level {
     }
 }
 
+/// The same word, computed while the step before is under way. The compiler cannot see through this: else it moves some of
+/// the terms behind the one that each step waits for, which makes the chain a third longer.
+#[inline(always)]
+pub(super) fn ahead(mut word: u32) -> u32 {
+    // SAFETY: it has no instruction.
+    unsafe { asm!("/* {:e} */", inout(reg) word, options(pure, nomem, nostack, preserves_flags)) };
+    word
+}
+
 /// Truth tables, read from `x y z = 111` down to `000`.
 const F: i32 = 0b1100_1010;
 const G: i32 = 0b1110_0100;
@@ -99,27 +109,27 @@ macro_rules! word {
             }
 
             #[inline(always)]
-            fn f(self, y: Self, z: Self) -> Self {
+            fn f(self, y: Self, z: Self, sum: Self) -> Self {
                 // SAFETY: likewise.
-                Self(unsafe { $logic::<F>(self.0, y.0, z.0) })
+                sum.add(Self(unsafe { $logic::<F>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
-            fn g(self, y: Self, z: Self) -> Self {
+            fn g(self, y: Self, z: Self, sum: Self) -> Self {
                 // SAFETY: likewise.
-                Self(unsafe { $logic::<G>(self.0, y.0, z.0) })
+                sum.add(Self(unsafe { $logic::<G>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
-            fn h(self, y: Self, z: Self) -> Self {
+            fn h(self, y: Self, z: Self, sum: Self) -> Self {
                 // SAFETY: likewise.
-                Self(unsafe { $logic::<H>(self.0, y.0, z.0) })
+                sum.add(Self(unsafe { $logic::<H>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
-            fn i(self, y: Self, z: Self) -> Self {
+            fn i(self, y: Self, z: Self, sum: Self) -> Self {
                 // SAFETY: likewise.
-                Self(unsafe { $logic::<I>(self.0, y.0, z.0) })
+                sum.add(Self(unsafe { $logic::<I>(self.0, y.0, z.0) }))
             }
         }
     };
@@ -230,37 +240,53 @@ impl Word for Eight {
     }
 
     #[inline(always)]
-    fn f(self, y: Self, z: Self) -> Self {
+    fn f(self, y: Self, z: Self, sum: Self) -> Self {
         // SAFETY: see above.
-        Self(unsafe {
-            _mm256_or_si256(
-                _mm256_and_si256(self.0, y.0),
-                _mm256_andnot_si256(self.0, z.0),
-            )
-        })
+        unsafe {
+            let chosen = _mm256_and_si256(self.0, _mm256_xor_si256(y.0, z.0));
+            sum.ahead().add(Self(_mm256_xor_si256(z.0, chosen)))
+        }
     }
 
     #[inline(always)]
-    fn g(self, y: Self, z: Self) -> Self {
+    fn g(self, y: Self, z: Self, sum: Self) -> Self {
         // SAFETY: see above.
-        Self(unsafe {
-            _mm256_or_si256(_mm256_and_si256(self.0, z.0), _mm256_andnot_si256(z.0, y.0))
-        })
+        unsafe {
+            let sum = sum.add(Self(_mm256_andnot_si256(z.0, y.0)));
+            sum.ahead().add(Self(_mm256_and_si256(self.0, z.0)))
+        }
     }
 
     #[inline(always)]
-    fn h(self, y: Self, z: Self) -> Self {
+    fn h(self, y: Self, z: Self, sum: Self) -> Self {
         // SAFETY: see above.
-        Self(unsafe { _mm256_xor_si256(self.0, _mm256_xor_si256(y.0, z.0)) })
+        unsafe {
+            let older = Self(_mm256_xor_si256(y.0, z.0)).ahead();
+            sum.ahead().add(Self(_mm256_xor_si256(self.0, older.0)))
+        }
     }
 
     #[inline(always)]
-    fn i(self, y: Self, z: Self) -> Self {
+    fn i(self, y: Self, z: Self, sum: Self) -> Self {
         // SAFETY: see above.
-        Self(unsafe {
+        unsafe {
             let not_z = _mm256_xor_si256(z.0, _mm256_set1_epi32(-1));
-            _mm256_xor_si256(y.0, _mm256_or_si256(self.0, not_z))
-        })
+            let mixed = _mm256_xor_si256(y.0, _mm256_or_si256(self.0, not_z));
+            sum.ahead().add(Self(mixed))
+        }
+    }
+}
+
+impl Eight {
+    /// As [`ahead`].
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    fn ahead(mut self) -> Self {
+        // SAFETY: it has no instruction.
+        unsafe {
+            asm!("/* {} */", inout(ymm_reg) self.0, options(pure, nomem, nostack, preserves_flags))
+        };
+        self
     }
 }
 
