@@ -1,10 +1,13 @@
-//! Parity of 2, 4 or 8 data shards by the additive Fourier transform, with AVX2: Lin, Chung and Han, "Novel
+//! Parity by the additive Fourier transform, with AVX2: Lin, Chung and Han, "Novel
 //! Polynomial Basis and Its Application to Reed-Solomon Erasure Codes", FOCS 2014.
 //!
 //! Data shards are the values of a polynomial at 0..k, and parity shards those at k and on. If k is a power of
 //! two, 0..k is a subspace of the field and k..2k a coset of it, so the inverse transform over the one and the
 //! transform over the other give the bytes of the matrix: for 8+4 by 13 products instead of 32. That pays where a
 //! product takes two shuffles, and not with GFNI.
+//!
+//! If m and k + m are powers of two instead, the inverse transforms of all groups of m shards add up to the polynomial's
+//! m highest coefficients, which are zero. So the sum of the data's is that of the parity: for 12+4 by 13 products instead of 48.
 
 use std::arch::x86_64::{
     __m256i, _MM_HINT_T0, _mm_prefetch, _mm256_and_si256, _mm256_set1_epi8, _mm256_setzero_si256,
@@ -49,17 +52,24 @@ const fn factors(span: usize) -> [u8; 16] {
 #[target_feature(enable = "avx2")]
 pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
     match (data.len(), parity.len()) {
-        (2, 2) => stripe::<2, 2>(data, parity),
-        (4, 2) => stripe::<4, 2>(data, parity),
-        (4, 4) => stripe::<4, 4>(data, parity),
-        (8, 4) => stripe::<8, 4>(data, parity),
-        (8, 8) => stripe::<8, 8>(data, parity),
+        (2, 2) => stripe::<2, 2, 2>(data, parity),
+        (4, 2) => stripe::<4, 2, 4>(data, parity),
+        (4, 4) => stripe::<4, 4, 4>(data, parity),
+        (6, 2) => stripe::<6, 2, 2>(data, parity),
+        (8, 4) => stripe::<8, 4, 8>(data, parity),
+        (8, 8) => stripe::<8, 8, 8>(data, parity),
+        (12, 4) => stripe::<12, 4, 4>(data, parity),
+        (14, 2) => stripe::<14, 2, 2>(data, parity),
         _ => 0,
     }
 }
 
+/// For `K` data shards in groups of `G`, and `M` parity shards.
 #[target_feature(enable = "avx2")]
-fn stripe<const K: usize, const M: usize>(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
+fn stripe<const K: usize, const M: usize, const G: usize>(
+    data: &[&[u8]],
+    parity: &mut [&mut [u8]],
+) -> usize {
     let count = data[0].len() / size_of::<Line>();
     let mut inputs: [&[Line]; K] = [&[]; K];
     for (lines, shard) in inputs.iter_mut().zip(&data[..K]) {
@@ -70,15 +80,29 @@ fn stripe<const K: usize, const M: usize>(data: &[&[u8]], parity: &mut [&mut [u8
         *lines = &mut shard.as_chunks_mut().0.as_chunks_mut().0[..count];
     }
     for line in 0..count {
-        let mut values = [[_mm256_setzero_si256(); K]; VECTORS];
-        for (shard, input) in inputs.iter().enumerate() {
-            _mm_prefetch::<_MM_HINT_T0>(input.as_ptr().wrapping_add(line + LINES_AHEAD).cast());
-            for (values, bytes) in values.iter_mut().zip(&input[line]) {
-                values[shard] = load(bytes);
+        let mut values = [[_mm256_setzero_si256(); G]; VECTORS];
+        for group in 0..K / G {
+            let mut terms = [[_mm256_setzero_si256(); G]; VECTORS];
+            for shard in 0..G {
+                let input = inputs[group * G + shard];
+                _mm_prefetch::<_MM_HINT_T0>(input.as_ptr().wrapping_add(line + LINES_AHEAD).cast());
+                for (terms, bytes) in terms.iter_mut().zip(&input[line]) {
+                    terms[shard] = load(bytes);
+                }
+            }
+            for (sums, terms) in values.iter_mut().zip(&mut terms) {
+                interpolate::<G, 0>(terms, group * G);
+                interpolate::<G, 1>(terms, group * G);
+                interpolate::<G, 2>(terms, group * G);
+                for (sum, term) in sums.iter_mut().zip(terms) {
+                    *sum = _mm256_xor_si256(*sum, *term);
+                }
             }
         }
         for values in &mut values {
-            extend::<K, M>(values);
+            evaluate::<K, M, G, 2>(values);
+            evaluate::<K, M, G, 1>(values);
+            evaluate::<K, M, G, 0>(values);
         }
         for (shard, output) in outputs.iter_mut().enumerate() {
             for (values, bytes) in values.iter().zip(&mut output[line]) {
@@ -89,38 +113,28 @@ fn stripe<const K: usize, const M: usize>(data: &[&[u8]], parity: &mut [&mut [u8
     count * size_of::<Line>()
 }
 
-/// From the values at `0..K` to those at `K..K + M`, which come first then.
+/// The butterflies of the inverse transform that span `2^J`, if there are any among the `G` points from `first` on.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn extend<const K: usize, const M: usize>(values: &mut [__m256i; K]) {
-    interpolate::<K, 0>(values);
-    interpolate::<K, 1>(values);
-    interpolate::<K, 2>(values);
-    evaluate::<K, M, 2>(values);
-    evaluate::<K, M, 1>(values);
-    evaluate::<K, M, 0>(values);
-}
-
-/// The butterflies of the inverse transform that span `2^J`, if there are any among `K`.
-#[inline]
-#[target_feature(enable = "avx2")]
-fn interpolate<const K: usize, const J: usize>(values: &mut [__m256i; K]) {
-    for low in 0..K {
+fn interpolate<const G: usize, const J: usize>(values: &mut [__m256i; G], first: usize) {
+    for low in 0..G {
         let (high, block) = (low | 1 << J, low >> J << J);
-        if low < high && high < K {
+        if low < high && high < G {
             values[high] = _mm256_xor_si256(values[high], values[low]);
-            values[low] = add_product(values[low], FACTORS[J][block], values[high]);
+            values[low] = add_product(values[low], FACTORS[J][first + block], values[high]);
         }
     }
 }
 
-/// Those of the transform, in the blocks that lead to the first `M` points.
+/// Those of the transform, in the blocks that lead to the `M` points from `K` on.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn evaluate<const K: usize, const M: usize, const J: usize>(values: &mut [__m256i; K]) {
-    for low in 0..K {
+fn evaluate<const K: usize, const M: usize, const G: usize, const J: usize>(
+    values: &mut [__m256i; G],
+) {
+    for low in 0..G {
         let (high, block) = (low | 1 << J, low >> J << J);
-        if low < high && high < K && block < M {
+        if low < high && high < G && block < M {
             values[low] = add_product(values[low], FACTORS[J][K + block], values[high]);
             values[high] = _mm256_xor_si256(values[high], values[low]);
         }
