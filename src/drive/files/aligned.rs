@@ -13,8 +13,9 @@ use rustix::io::{Errno, pread, retry_on_intr};
 pub(super) const ALIGNMENT: usize = 4096;
 /// A huge page, as x86-64 and most of ARM have it. From one, a write reaches the device in one piece, and not page by page.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
-/// So much of a buffer lies before its huge page: one that only joins the ends of frames takes none.
-const FRONT_LEN: usize = 2 * ALIGNMENT;
+/// So much of a buffer lies before its huge page: one that only joins the ends of frames takes none, nor one that holds a
+/// single frame of eight data shards or more.
+const FRONT_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
 
 /// A buffer that begins at a multiple of [`ALIGNMENT`]. A drive has few, each lent to
 /// one write at a time, so that memory does not grow with the files being written.
