@@ -29,6 +29,7 @@ mod stages;
 #[cfg(test)]
 mod stages_tests;
 mod staging;
+mod syncs;
 mod walk;
 mod workers;
 

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use super::header::{HEADER_LEN, Header};
 use super::open_files::{FileName, OpenFile, OpenFiles};
 use super::root::Root;
 use super::staging::{StageFile, TmpFile};
+use super::syncs::Syncs;
 use crate::contract::{Error, Identity, Staged};
 use crate::failpoint::Failpoints;
 use crate::fault::{from_errno, from_read};
@@ -41,7 +41,7 @@ pub(crate) struct ShardFiles {
     directories: RwLock<Directories>,
     open_files: OpenFiles,
     buffers: FrameBuffers,
-    sync_failed: AtomicBool,
+    syncs: Syncs,
     failpoints: Failpoints,
     // Whole and synced, waiting for their commit.
     waiting: Mutex<HashMap<DataId, Waiting>>,
@@ -72,7 +72,7 @@ impl ShardFiles {
             directories: RwLock::new(directories),
             open_files: OpenFiles::new(OPEN_FILES_MAX, OPEN_AGE_MAX),
             buffers: FrameBuffers::default(),
-            sync_failed: AtomicBool::new(false),
+            syncs: Syncs::new(),
             failpoints: Failpoints::default(),
             waiting: Mutex::default(),
         })
@@ -114,6 +114,11 @@ impl ShardFiles {
         .map_err(from_errno)
     }
 
+    /// Now and then syncs what a file has so far, so that its end finds less to wait for.
+    pub(super) fn sync_early(&self, file: StageFile) -> Result<StageFile, Error> {
+        file.sync_early(&self.syncs)
+    }
+
     /// Appends the last frames, syncs the file and keeps it for its commit. A file staged before
     /// for the same data id gives way.
     pub(crate) fn finish(
@@ -125,7 +130,7 @@ impl ShardFiles {
         let data = file.data();
         file.complete(frames, buffer)?;
         self.failpoints.hit("stage.before-sync");
-        let (place, header) = file.sync().inspect_err(|error| self.note_sync(error))?;
+        let (place, header) = file.sync(&self.syncs)?;
         let waiting = Waiting {
             place,
             frames_len: header.frames_len,
@@ -209,8 +214,7 @@ impl ShardFiles {
         }
         self.failpoints.hit("publish.before-sync");
         for file in &published {
-            let synced = rustix::fs::fsync(&file.directory).map_err(from_errno);
-            synced.inspect_err(|error| self.note_sync(error))?;
+            self.syncs.run(|| rustix::fs::fsync(&file.directory))?;
         }
         self.failpoints.hit("publish.after-sync");
         Ok(())
@@ -219,7 +223,7 @@ impl ShardFiles {
     /// Whether a sync ever failed with an I/O error. The file it was about is not used, but the
     /// drive is suspect from then on.
     pub(crate) fn sync_failed(&self) -> bool {
-        self.sync_failed.load(Ordering::Relaxed)
+        self.syncs.failed()
     }
 
     /// `len` bytes of frames from `offset`. The header and the exact length of the file are
@@ -368,12 +372,6 @@ impl ShardFiles {
             self.open_files.forget(name);
         }
         Ok(file)
-    }
-
-    fn note_sync(&self, error: &Error) {
-        if matches!(error, Error::Io(_)) {
-            self.sync_failed.store(true, Ordering::Relaxed);
-        }
     }
 
     /// Tries again without the open files if the process has no descriptors left.

@@ -145,7 +145,7 @@ impl Work {
         buffer.lent = Some(Arc::clone(&self.buffers));
         let (batch, file, end) = self.progress.lock().take();
         let result = match end {
-            None => self.append(file, &batch, buffer).map(Some),
+            None => self.append(file, batch, buffer).map(Some),
             // Its file goes with it.
             Some(End::Discard) => Ok(None),
             Some(End::Finish(answer)) => {
@@ -153,7 +153,6 @@ impl Work {
                 Ok(None)
             }
         };
-        drop(batch);
         {
             let progress = &mut *self.progress.lock();
             match result {
@@ -172,12 +171,17 @@ impl Work {
     fn append(
         &self,
         file: Option<StageFile>,
-        batch: &[Queued],
+        batch: Vec<Queued>,
         buffer: &mut ThreadBuffer,
     ) -> Result<StageFile, Error> {
         let mut file = self.opened(file)?;
-        file.append(&frames_of(batch), buffer.aligned())?;
-        Ok(file)
+        file.append(&frames_of(&batch), buffer.aligned())?;
+        // Their room and their buffers are free for others meanwhile.
+        drop(batch);
+        if self.progress.lock().end.is_some() {
+            return Ok(file);
+        }
+        self.files.sync_early(file)
     }
 
     fn finish(

@@ -11,8 +11,12 @@ use types::DataId;
 use super::aligned::{ALIGNMENT, AlignedBuffer};
 use super::entries;
 use super::header::{HEADER_LEN, Header};
+use super::syncs::Syncs;
 use crate::contract::{Error, Identity};
 use crate::fault::from_errno;
+
+/// A shorter file is synced once, at its end.
+const LONG: u64 = 1 << 20;
 
 /// A file in `tmp/`, removed when this is dropped unless it moved on.
 #[derive(Debug)]
@@ -158,9 +162,17 @@ impl StageFile {
         Ok(())
     }
 
-    /// Syncs a complete file. A sync that fails is not tried again: what it lost is unknown.
-    pub(super) fn sync(self) -> Result<(TmpFile, Header), Error> {
-        rustix::fs::fdatasync(&self.file).map_err(from_errno)?;
+    /// Syncs what a long file has so far, if it is time. An error ends the file: the next sync would not tell it again.
+    pub(super) fn sync_early(self, syncs: &Syncs) -> Result<Self, Error> {
+        if self.written >= LONG {
+            syncs.run_early(|| rustix::fs::fdatasync(&self.file))?;
+        }
+        Ok(self)
+    }
+
+    /// Syncs a complete file.
+    pub(super) fn sync(self, syncs: &Syncs) -> Result<(TmpFile, Header), Error> {
+        syncs.run(|| rustix::fs::fdatasync(&self.file))?;
         Ok((self.place, self.header))
     }
 
