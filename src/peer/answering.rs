@@ -212,7 +212,7 @@ async fn answer(session: Session, question: wire::Question) -> Vec<wire::Answer>
 
 type Said = Result<Vec<Answer>, Refused>;
 
-async fn commit(host: &Host, request: wire::CommitRequest) -> Said {
+async fn commit(host: &Host, request: Box<wire::CommitRequest>) -> Said {
     let seated = Seated::find(host, request.to)?;
     let read = |row: wire::Row| codec::read_row(codec::read_head(row.head.as_ref()?)?, row);
     let commit = Commit {

@@ -14,6 +14,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     tonic_prost_build::configure()
         .bytes(".")
+        // Else every question is as large as the largest, and is copied as such through all futures that carry it.
+        .boxed(".sarsen.node.Question.question.commit")
         .build_transport(false)
         .compile_fds(files)?;
     Ok(())

@@ -177,7 +177,7 @@ impl RemoteSeat {
         let to = self.addressee()?;
         let carried = self.settling.take();
         let settles = carried.as_ref().and_then(|carried| carried.settles());
-        let answers = self.ask(Question::Commit(wire::CommitRequest {
+        let answers = self.ask(Question::Commit(Box::new(wire::CommitRequest {
             // A drive that joins takes commits as others do.
             to: Some(wire::Addressee { votes: false, ..to }),
             fence: Some(commit.fence.into()),
@@ -185,7 +185,7 @@ impl RemoteSeat {
             row: Some(codec::row(&commit.row)),
             inline: commit.inline,
             settles: settles.map(wire::Settles::from),
-        }));
+        })));
         let answers = answers.await?;
         let Some(Answer::Commit(answer)) = answers.first() else {
             return Err(UNREADABLE);
@@ -276,14 +276,15 @@ impl RemoteDrive {
     fn ask<T: Send + 'static, F>(
         &self,
         within: Duration,
-        request: impl FnOnce(Arc<RemoteSeat>) -> F,
+        request: impl FnOnce(Arc<RemoteSeat>) -> F + Send + 'static,
     ) -> Reply<T>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let answer = request(Arc::clone(&self.seat));
+        // The future is made in its box, which would else have room for it twice.
+        let seat = Arc::clone(&self.seat);
         Box::pin(async move {
-            let answer = timeout(within, answer).await;
+            let answer = timeout(within, request(seat)).await;
             answer.unwrap_or(Err(Error::Timeout))
         })
     }
@@ -327,7 +328,7 @@ impl Drive for RemoteDrive {
         if self.status() == Status::ReadOnly {
             return Box::pin(async { Err(Error::ReadOnly) });
         }
-        self.ask(CONTROL_WITHIN, |seat| async move {
+        self.ask(CONTROL_WITHIN, move |seat| async move {
             let stage = RemoteStage::begin(seat, data, &register).await?;
             Ok(Box::new(stage) as Box<dyn Stage>)
         })

@@ -70,14 +70,14 @@ fn sound() -> [Question; 4] {
         peers: codec::peers(&[(1, 1)]),
     });
     [
-        Question::Commit(wire::CommitRequest {
+        Question::Commit(Box::new(wire::CommitRequest {
             to,
             fence,
             register: register(),
             row,
             inline: Some("frame".into()),
             settles: None,
-        }),
+        })),
         Question::Rows(wire::RowsRequest {
             to,
             raise: fence,
