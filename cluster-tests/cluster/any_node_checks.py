@@ -7,6 +7,7 @@ import threading
 
 from admin_checks import SECRET, admin
 from botocore.exceptions import ClientError
+from deployment_checks import archive, call
 from harness import KIB, MIB, body, check, equal, refused, sign, soon
 from plan import needs
 from race_checks import one_of_many_creators_wins, one_of_many_swappers_wins
@@ -234,3 +235,16 @@ def a_node_that_is_gone_is_told_of(lab):
     soon("the metrics say so", lambda: {name: lab.nodes[0].metric(f"minio_cluster_{name}_total") for name in counted} == counted)
     lab.mend()
     soon("it is back", lambda: told()["state"] == "online")
+
+
+@check
+@needs(3)
+def versioning_is_enabled_without_a_node_that_has_just_died(lab):
+    """That takes new holders for its keys."""
+    node, gone = lab.nodes[0], lab.nodes[-1]
+    bucket, enabled = node.bucket(), b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    gone.kill()
+    equal(node.signed("PUT", f"/{bucket}", enabled, query="versioning=")[0], 200, "the first try")
+    told = call(node, "PUT", "import-bucket-metadata", archive({f"{bucket}/versioning.xml": enabled}))["buckets"][bucket]["versioning"]
+    equal(told, {"isSet": True}, "an import")
+    lab.mend()

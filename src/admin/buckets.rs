@@ -106,6 +106,16 @@ pub(crate) async fn import(only: Option<&str>, call: &Call) -> Result<Answer, S3
             };
         }
     }
+    let is_set = |setting: &&mut Value| setting["isSet"] == true;
+    let versionings = told.values_mut().filter_map(|it| it.get_mut("versioning"));
+    let versionings: Vec<&mut Value> = versionings.filter(is_set).collect();
+    if !versionings.is_empty()
+        && let Err(why) = call.deployment.brief_holders().await
+    {
+        for setting in versionings {
+            setting["error"] = why.as_str().into();
+        }
+    }
     answer(&json!({ "buckets": told }))
 }
 

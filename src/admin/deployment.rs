@@ -26,11 +26,12 @@ pub trait Deployment: Insight {
     /// What its buckets held when they were counted last. `None` if they never were.
     fn inventory(&self) -> Asked<Option<Inventory>>;
 
-    /// Fails, and says why, if the other pools are known to lack the room for what this one holds.
-    fn may_drain(&self, pool: u16) -> Asked<Result<(), String>>;
+    /// Fails, and says why, if the other pools are known to lack the room for what this one holds; or, if it is not to `drain` any
+    /// more, if it was emptied and some node may run without it.
+    fn may_drain(&self, pool: u16, drain: bool) -> Asked<Result<(), String>>;
 
-    /// Fails, and says why, if a pool was emptied and some node may run without it.
-    fn may_fill(&self, pool: u16) -> Result<(), String>;
+    /// Returns once all writes go by the settings of buckets that were made so far, or says why they may not.
+    fn brief_holders(&self) -> Asked<Result<(), String>>;
 
     /// The keys that clients change at this moment, or wait to change.
     fn busy(&self) -> Asked<Vec<Busy>>;

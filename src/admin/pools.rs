@@ -28,10 +28,7 @@ pub(crate) async fn drain(named: &str, drain: bool, call: &Call) -> Result<Answe
         let Some(pool) = pools.get(at).map(|pool| pool.number) else {
             continue;
         };
-        let may = match drain {
-            true => call.deployment.may_drain(pool).await,
-            false => call.deployment.may_fill(pool),
-        };
+        let may = call.deployment.may_drain(pool, drain).await;
         may.map_err(|why| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, why))?;
         let now_ms = call.now.as_millis();
         let change = PoolChange::Drain {

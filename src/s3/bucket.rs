@@ -10,7 +10,7 @@ use s3wire::{
 };
 use store::Properties;
 use types::{BucketName, Timestamp};
-use upkeep::{DeleteBucketError, delete_bucket};
+use upkeep::{DeleteBucketError, brief_holders, delete_bucket};
 
 use crate::answer::Answer;
 use crate::door::{Call, Door};
@@ -137,6 +137,10 @@ pub(crate) async fn put_versioning(
         .propose(command)
         .await
         .map_err(|error| of_ledger(&error))?;
+    if versioning == Versioning::Enabled {
+        let briefed = brief_holders(&door.ledger, &door.store).await;
+        briefed.map_err(|error| of_store(&error))?;
+    }
     Ok(Answer::empty(StatusCode::OK))
 }
 

@@ -224,13 +224,22 @@ impl Deployment for Overview {
         })
     }
 
-    fn may_drain(&self, pool: u16) -> Asked<Result<(), String>> {
+    fn may_drain(&self, pool: u16, drain: bool) -> Asked<Result<(), String>> {
         let node = Arc::clone(&self.node);
-        Box::pin(async move { homes::may_drain(&node, pool).await })
+        Box::pin(async move {
+            match drain {
+                true => homes::may_drain(&node, pool).await,
+                false => homes::may_fill(&node, pool),
+            }
+        })
     }
 
-    fn may_fill(&self, pool: u16) -> Result<(), String> {
-        homes::may_fill(&self.node, pool)
+    fn brief_holders(&self) -> Asked<Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move {
+            let briefed = upkeep::brief_holders(&node.ledger, &node.store).await;
+            briefed.map_err(|error| error.to_string())
+        })
     }
 
     fn busy(&self) -> Asked<Vec<Busy>> {

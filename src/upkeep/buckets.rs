@@ -1,4 +1,5 @@
 //! The end of a bucket: the ledger closes it, all holders drain it, it is looked through, and then it is gone or back.
+//! And what else holders must know of one.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -45,11 +46,8 @@ pub async fn delete_bucket(
     };
     let since = ledger.propose(begin).await?.as_u64();
     let found = async {
-        if !store.catch_up().await {
-            return Err(store::Error::Unavailable("this node lags behind the ledger").into());
-        }
         // Requests that saw the bucket alive are still under way; what they write is found.
-        store.drain(id).await?;
+        drain(store, id).await?;
         check_empty(store, id).await
     };
     let found = found.await;
@@ -62,6 +60,28 @@ pub async fn delete_bucket(
     Ok(())
 }
 
+/// Returns once no holder can order a change by less than this node knows of the ledger. One that has not heard of a
+/// bucket's versioning would replace what it is to keep.
+pub async fn brief_holders(ledger: &Ledger, store: &Store) -> Result<(), store::Error> {
+    if ledger.lagging().await.is_empty() {
+        return Ok(());
+    }
+    // Each catches up and shuts out those before it. No bucket has this id, so no write is waited for.
+    let drained = drain(store, BucketId::from_u64(0)).await;
+    drained.map_err(|_| {
+        store::Error::Unavailable("some holders of keys may not have heard of a change")
+    })
+}
+
+async fn drain(store: &Store, bucket: BucketId) -> Result<(), store::Error> {
+    if !store.catch_up().await {
+        return Err(store::Error::Unavailable(
+            "this node lags behind the ledger",
+        ));
+    }
+    store.drain(bucket).await
+}
+
 fn end(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
     Command::EndDeleteBucket {
         name: name.to_owned(),
@@ -72,6 +92,14 @@ fn end(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
 }
 
 async fn check_empty(store: &Store, bucket: BucketId) -> Result<(), DeleteBucketError> {
+    match is_empty(store, bucket).await? {
+        true => Ok(()),
+        false => Err(DeleteBucketError::NotEmpty),
+    }
+}
+
+/// Whether a bucket holds neither a version nor a delete marker.
+pub async fn is_empty(store: &Store, bucket: BucketId) -> Result<bool, store::Error> {
     let keys = ListRequest {
         bucket,
         prefix: String::new(),
@@ -83,10 +111,7 @@ async fn check_empty(store: &Store, bucket: BucketId) -> Result<(), DeleteBucket
         keys,
         after_version: None,
     };
-    match store.list_versions(&request).await?.entries.is_empty() {
-        true => Ok(()),
-        false => Err(DeleteBucketError::NotEmpty),
-    }
+    Ok(store.list_versions(&request).await?.entries.is_empty())
 }
 
 /// Opens the buckets again whose deletion nobody ends, whenever this node leads. Never ends.

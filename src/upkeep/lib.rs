@@ -22,7 +22,10 @@ mod surroundings;
 mod treatment;
 mod upkeep;
 
-pub use buckets::{DeleteBucketError, LedgerTerms, answer_errand, delete_bucket, reopen_buckets};
+pub use buckets::{
+    DeleteBucketError, LedgerTerms, answer_errand, brief_holders, delete_bucket, is_empty,
+    reopen_buckets,
+};
 pub use follow::{Follower, catch_up};
 pub use holdings::holdings;
 pub use homes::{homes_of, relocate};

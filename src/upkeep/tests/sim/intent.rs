@@ -1,20 +1,23 @@
-//! What operators do: they change a user, and make and delete a bucket into which others write.
+//! What operators do: they change a user, make and delete a bucket into which others write, and have one keep versions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::{Command, Credential, IdentityChange};
-use store::Expect;
+use store::{Expect, Put, Versioning};
 use tokio::time::sleep;
+use types::{StorageClass, VersionId};
 
 use crate::chance::Chance;
-use crate::clients::{Client, History, now};
+use crate::clients::{Client, History, key, now};
 use crate::linear::{Act, Event};
+use crate::mutants::Mutant;
 use crate::world::World;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const USER: &str = "user";
 const FLEETING: &str = "fleeting";
+const KEEPING: &str = "keeping";
 /// What each operator does.
 const ACTS: usize = 8;
 
@@ -111,6 +114,59 @@ impl Client {
         self.use_bucket(true, chance).await?;
         laggard.use_bucket(false, chance).await
     }
+
+    /// Makes a bucket, and enables its versioning while that node is deaf. `None` unless it is told that all is done.
+    async fn enable_versioning(&self, deaf: usize) -> Option<()> {
+        self.hear(self.ledger.propose(create(KEEPING)))
+            .await?
+            .ok()?;
+        self.world.net.deafen(deaf, Duration::from_secs(6));
+        let (name, versioning) = (KEEPING.to_owned(), ledger::Versioning::Enabled);
+        let enable = Command::SetVersioning { name, versioning };
+        self.hear(self.ledger.propose(enable)).await?.ok()?;
+        if self.world.plan.mutant == Some(Mutant::VersioningUnheard) {
+            return Some(());
+        }
+        self.hear(upkeep::brief_holders(&self.ledger, &self.store))
+            .await?
+            .ok()
+    }
+
+    /// The version that a write makes there whose sender knows of no versioning.
+    async fn write_unawares(&self, number: usize) -> Option<VersionId> {
+        let bucket = self.ledger.view().buckets.get(KEEPING)?.id();
+        let (key, (_, mut bytes)) = (key(number), self.history.fresh());
+        let put = Put {
+            versioning: Versioning::Off,
+            expect: Expect::Anything,
+            size: bytes.len() as u64,
+            class: StorageClass::Standard,
+            now: now(),
+        };
+        let written = self.hear(self.store.put(bucket, &key, &put, &mut bytes));
+        Some(written.await?.ok()?.version)
+    }
+}
+
+/// Once versioning is said to be enabled every write makes a version, also through a node that was deaf meanwhile.
+pub(crate) async fn version_behind_a_back(
+    world: Arc<World>,
+    history: Arc<History>,
+    mut chance: Chance,
+) -> Result<(), String> {
+    let deaf = chance.below(world.plan.nodes);
+    let nodes = [deaf, (deaf + 1) % world.plan.nodes];
+    if let [Some(laggard), Some(operator)] =
+        nodes.map(|node| Client::of(&world, &history, node, PATIENCE))
+        && operator.enable_versioning(deaf).await.is_some()
+    {
+        for number in 0..ACTS {
+            if laggard.write_unawares(number).await == Some(VersionId::Null) {
+                return Err("a write replaced what its bucket was to keep".to_owned());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// One operator's life.

@@ -40,6 +40,8 @@ pub(crate) enum Mutant {
     VoteNotSynced,
     /// A holder drains a bucket before it has heard that this is closed.
     DrainUnheard,
+    /// Versioning is said to be enabled before all holders have heard of it.
+    VersioningUnheard,
 }
 
 /// Mutants, and a seed that catches each.
@@ -68,6 +70,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 4),
     (Mutant::DrainUnheard, 1442),
+    (Mutant::VersioningUnheard, 0),
 ];
 
 /// Those for which no seed is noted, and the test that catches them. `README.md` says what each would take.

@@ -63,6 +63,8 @@ pub(crate) struct Plan {
     pub(crate) lies: bool,
     /// Whether buckets are made and deleted.
     pub(crate) buckets: bool,
+    /// Whether one gets versioning while a node hears nothing of the ledger.
+    pub(crate) versions_late: bool,
     /// How often nodes hear who lives.
     pub(crate) gossip_every: Duration,
     /// How long the store may take to hear what its ledger knows, in milliseconds.
@@ -98,6 +100,7 @@ impl Plan {
                 Versioning::Enabled
             },
             buckets: false,
+            versions_late: false,
             lag_max: chance.pick(&[5, 50, 200]),
             look_every: chance.millis(10, 200),
             troubles: Troubles::of_a_duel(&mut chance),
@@ -143,9 +146,10 @@ impl Plan {
             } else {
                 usize::MAX
             },
-            // Likewise: no seed that was noted before has one of the remainders of these two.
+            // Likewise: no seed that was noted before has one of the remainders of these three.
             tidies: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
             lies: matches!(seed % 29, 0 | 5 | 13 | 14),
+            versions_late: matches!(seed % 31, 2 | 6),
             buckets: chance.one_in(8),
             gossip_every: chance.millis(50, 250),
             lag_max: chance.pick(&[5, 200, 1_500]),
@@ -388,6 +392,10 @@ async fn course(world: &Arc<World>) -> Result<(), String> {
             Arc::clone(history),
             chance(20 + operator),
         ));
+    }
+    if plan.versions_late {
+        let (world, history) = (Arc::clone(world), Arc::clone(history));
+        clients.spawn(intent::version_behind_a_back(world, history, chance(30)));
     }
     nemesis.spawn(doubt(Arc::clone(world), chance(2)));
     for stream in [4, 7] {
