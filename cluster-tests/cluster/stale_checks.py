@@ -124,6 +124,35 @@ def a_node_that_was_cut_off_deletes_by_what_buckets_are_now():
 
 @check
 @needs(4)
+def a_node_that_was_cut_off_denies_nothing_by_what_buckets_were():
+    """It gets a read quorum back, and no ledger. One bucket was deleted and made again, and one is as it was."""
+    with Lab(4, 1, network=True) as lab:
+        lab.start().healed()
+        writer = lab.leader()
+        cut, _, third = lab.others(writer)
+        same, again = writer.bucket(), writer.bucket()
+        writer.s3.put_object(Bucket=same, Key="key", Body=b"key")
+        lab.healed()
+        # Two drives of four tell only what they know to be settled.
+        time.sleep(2)
+        lab.network.part([cut], lab.others(cut))
+        soon("the bucket is deleted", lambda: writer.signed("DELETE", f"/{again}")[0] == 204, 60)
+        writer.s3.create_bucket(Bucket=again)
+        first_write(writer.s3, again, "key", time.monotonic())
+        leader = lab.leader()
+        for node in (writer, third if leader in (writer, cut) else leader):
+            node.kill()
+        lab.network.heal()
+        soon("what never was is not found", lambda: read(cut, same, "never") == 404, 60)
+        for path in ("key", ""):
+            got = read(cut, again, path)
+            equal(got in (503, None) or got != 404 and b"key" in got, True, f"/{path} of the new bucket: {got}")
+        lab.mend()
+        soon("the new bucket is read", lambda: read(cut, again, "key") == b"key", 60)
+
+
+@check
+@needs(4)
 def a_drive_put_back_from_a_copy_is_found_out_when_all_nodes_start_together(plan):
     """It and a node that was away are a read quorum that knows nothing of the last keys."""
     def watch(node):

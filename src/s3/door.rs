@@ -32,6 +32,7 @@ use crate::late::in_time;
 use crate::policy::{self, Granted, Version};
 use crate::quota::Quotas;
 use crate::route::needed;
+use crate::stale::{Doubt, is_stale};
 use crate::{attributes, bucket, copy, form, list, multipart, object, tagging, uploads};
 
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
@@ -294,7 +295,7 @@ impl Door {
         (incoming, arrival): (Incoming, &Arrival),
         served: &mut Served,
     ) -> Result<Answer, S3Error> {
-        let now = now();
+        let (now, is_stale) = (now(), is_stale(&self.ledger));
         let path = head.uri.path();
         let query = head.uri.query().unwrap_or_default();
         let view = RequestView {
@@ -319,7 +320,11 @@ impl Door {
             .await?;
         let (asker, state) = (Arc::clone(&call.asker), Arc::clone(&call.state));
         let bucket = op.bucket().cloned();
-        let done = self.act(op, call, || url_of(head, caller)).await;
+        let doubt = Doubt::about(&op, &state, is_stale);
+        let mut done = self.act(op, call, || url_of(head, caller)).await;
+        if let Some(doubt) = doubt {
+            done = Box::pin(doubt.clear(self, done)).await;
+        }
         done.map_err(|error| policy::missing(&asker, &state, bucket, error))
     }
 

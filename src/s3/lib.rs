@@ -22,6 +22,7 @@ mod quota;
 mod route;
 mod sealing;
 mod slowness;
+mod stale;
 mod tagging;
 mod uploads;
 
