@@ -90,6 +90,21 @@ def an_old_root_gets_no_secret_from_a_node_that_starts():
 
 @check
 @needs(3)
+def an_empty_node_with_the_new_root_waits_for_those_that_start_with_the_old():
+    """They know no better than their variables until they have read their ledgers."""
+    with Lab(3, 1) as lab:
+        first, second, empty = lab.start().nodes
+        lab.healed()
+        soon("root is rotated", lambda: rotate(second, ROOT, NEW)[0] == 204)
+        lab.kill()
+        empty.wipe()
+        empty.root = variables(NEW)
+        lab.start(empty, first, second)
+        counts(lab, NEW, ROOT)
+
+
+@check
+@needs(3)
 def a_rolling_restart_with_another_root_counts_once(plan):
     with plan.lab() as lab:
         lab.start()

@@ -172,15 +172,15 @@ pub fn caller(stream: &server::TlsStream<Socket>) -> String {
 }
 
 /// Answers the one question of a caller that knows the key. The handshake was done under
-/// [`join_server_config`].
+/// [`join_server_config`]. A stranger learns that it is one when the stream is dropped.
 pub async fn host<A: Future<Output = Vec<u8>>>(
-    mut stream: server::TlsStream<Socket>,
+    stream: &mut server::TlsStream<Socket>,
     key: &JoinKey,
     answer: impl FnOnce(Vec<u8>) -> A,
 ) -> Result<(), JoinError> {
-    let request = timeout(ASKED_WITHIN, asked(&mut stream, key)).await;
+    let request = timeout(ASKED_WITHIN, asked(stream, key)).await;
     let request = request.unwrap_or(Err(JoinError::Late))?;
-    send(&mut stream, &answer(request).await, ANSWER_LEN_MAX).await?;
+    send(stream, &answer(request).await, ANSWER_LEN_MAX).await?;
     stream.shutdown().await?;
     Ok(())
 }
@@ -196,14 +196,8 @@ async fn asked(
     let session = session.map_err(io::Error::other)?;
     let mut proof = [0; PROOF_LEN];
     stream.read_exact(&mut proof).await?;
-    if key
-        .code(Side::Caller, &session)
-        .verify_slice(&proof)
-        .is_err()
-    {
-        stream.shutdown().await?;
-        return Err(JoinError::Stranger);
-    }
+    let proven = key.code(Side::Caller, &session).verify_slice(&proof);
+    proven.map_err(|_| JoinError::Stranger)?;
     let proof = key.code(Side::Host, &session).finalize().into_bytes();
     stream.write_all(&proof).await?;
     stream.flush().await?;
@@ -312,12 +306,12 @@ mod tests {
         let acceptor = TlsAcceptor::from(join_server_config(JOIN_ALPN).unwrap());
         let hosting = async {
             let (stream, _) = listener.accept().await.unwrap();
-            let stream = acceptor.accept(crate::socket(stream)).await.unwrap();
+            let mut stream = acceptor.accept(crate::socket(stream)).await.unwrap();
             let answer = |mut request: Vec<u8>| async {
                 request.reverse();
                 request
             };
-            host(stream, &key(1), answer).await.is_ok()
+            host(&mut stream, &key(1), answer).await.is_ok()
         };
         let key = key(asked_with);
         tokio::join!(ask(JOIN_ALPN, &address, &key, request, WITHIN), hosting)

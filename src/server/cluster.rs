@@ -25,10 +25,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use peer::{Authority, Credentials, Host, JOIN_ALPN, Mismatches, NODE_ALPN, Peers};
+use peer::{Authority, Credentials, Host, JOIN_ALPN, JoinError, Mismatches, NODE_ALPN, Peers};
 use rustls::ServerConfig;
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_rustls::server::TlsStream;
 use types::{NodeId, StartId};
 
@@ -150,7 +150,7 @@ impl Entrance for Gate {
         self.mismatches.note(&from.to_string(), error);
     }
 
-    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving {
+    fn serve(&self, mut stream: TlsStream<peer::Socket>) -> Serving {
         let joins = stream.get_ref().1.alpn_protocol() == Some(JOIN_ALPN);
         let host = self.host.get().filter(|_| !joins);
         if let Some((host, _)) = host {
@@ -173,8 +173,12 @@ impl Entrance for Gate {
                 let answer = spawn_blocking(move || answering.answer(&letter, may_tell)).await;
                 answer.unwrap_or_default()
             };
-            if let Err(error) = peer::join::host(stream, key, answer).await {
+            if let Err(error) = peer::join::host(&mut stream, key, answer).await {
                 strangers.turn_away(&caller, "root credential or cluster secret", &error);
+                if !may_tell && matches!(error, JoinError::Stranger) {
+                    // It may know a newer root than this node does yet. Told that it is wrong, it would end.
+                    sleep(2 * found::ANSWER_WITHIN).await;
+                }
             }
         })
     }

@@ -132,7 +132,7 @@ impl Entrance for Desk {
         open.then(|| Arc::clone(&self.tls))
     }
 
-    fn serve(&self, stream: TlsStream<peer::Socket>) -> Serving {
+    fn serve(&self, mut stream: TlsStream<peer::Socket>) -> Serving {
         let clerk = self.clerk.get().cloned();
         Box::pin(async move {
             let Some(clerk) = clerk else { return };
@@ -141,7 +141,7 @@ impl Entrance for Desk {
             };
             let answer = async |request: Vec<u8>| clerk.answer(&request).await;
             let caller = peer::join::caller(&stream);
-            if let Err(error) = peer::join::host(stream, &key, answer).await {
+            if let Err(error) = peer::join::host(&mut stream, &key, answer).await {
                 clerk
                     .strangers
                     .turn_away(&caller, "root credential", &error);

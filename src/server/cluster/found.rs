@@ -22,7 +22,7 @@ use crate::cluster::{Patience, Place, addresses};
 use crate::form::random;
 
 /// How long another node may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Between two attempts, so that one node can finish.
 const PAUSE_MS_MIN: u64 = 100;
 const PAUSE_MS_SPREAD: u64 = 500;
