@@ -375,6 +375,40 @@ def a_backup_of_several_pools_is_restored_on_a_node_that_missed_their_moves():
 
 @check
 @needs(3)
+def the_ledger_is_recovered_on_a_node_that_missed_moves():
+    """Once its operator knows that, and once he does as the command tells him."""
+    def start():
+        for node in pools.nodes:
+            node.spawn()
+        for node in pools.nodes:
+            node.wait()
+
+    for flags in (["--missed-moves"], []):
+        pools = Pools(3, (2,))
+        pools.add(pools.nodes[:2], 2)
+        with pools:
+            first, _, last = pools.nodes
+            bucket, backup = first.bucket(), first.home / "backup"
+            stored = fill(patient(first), bucket, 30)
+            last.stop()
+            order(first, "decommission", 1)
+            soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
+            for node in pools.nodes:
+                node.kill()
+            said = ledger(last, "recover", *flags)
+            equal(("begins anew" in said, "are not found" in said), (True, not flags), said)
+            start()
+            if not flags:
+                ledger(last, "backup", last.address, backup)
+                for node in pools.nodes:
+                    node.kill()
+                ledger(last, "restore", backup)
+                start()
+            same(patient(last), bucket, stored, f"recovered with {flags}")
+
+
+@check
+@needs(3)
 def an_emptied_pool_is_used_again_only_if_all_nodes_name_it():
     with Pools(3, (2, 2)) as pools:
         first, _, last = pools.nodes

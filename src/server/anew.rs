@@ -1,7 +1,7 @@
 //! The ledger begun anew, by a command on a node that is stopped: from what that node knows, after a majority of
 //! the nodes is lost for good or too many drives forgot something, or from a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use types::DeploymentId;
 
 use crate::assemble::interfaces;
 use crate::cluster::{LedgerWire, Place};
-use crate::config::{self, Config, whoami};
+use crate::config::{self, Config, Recovery, whoami};
 use crate::form::{
     FormError, Formed, Looked, has_fewer_pools, look, remember_pools, take_as_it_is,
 };
@@ -27,6 +27,9 @@ use crate::telemetry;
 
 /// How long other nodes have to say that they are there.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// Looking in both pools is no default: one of them may be lost with the majority, and would take the other along.
+const UNSOUGHT: &str = "Objects that moved to another pool while this node was away are not found, and come back if they are deleted. \
+    If there may be such, make a backup once it serves, and `restore` that before clients return.\n";
 
 /// Why the ledger was not begun anew. Then nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -91,14 +94,13 @@ pub enum AnewError {
     Peer(#[from] peer::Error),
 }
 
-/// Begins the ledger anew from what this node knows of it; with `trust_drives` all drives vote as they are. Says what
-/// came of it.
-pub(crate) async fn recover(config: &Config, trust_drives: bool) -> Result<String, AnewError> {
+/// Begins the ledger anew from what this node knows of it. Says what came of it.
+pub(crate) async fn recover(config: &Config, recovery: Recovery) -> Result<String, AnewError> {
     let (place, looked) = find(config).await?;
     let node = Stopped::open(&place, looked).await?;
-    let recovered = match trust_drives {
-        true => node.trust().await,
-        false => node.recover().await,
+    let recovered = match recovery {
+        Recovery::TrustDrives => node.trust().await,
+        Recovery::Plain | Recovery::MissedMoves => node.recover(recovery).await,
     };
     node.close().await;
     recovered
@@ -173,17 +175,23 @@ impl Stopped {
         meet(Arc::clone(&self.wire), &self.others, ANSWER_WITHIN).await
     }
 
-    async fn recover(&self) -> Result<String, AnewError> {
+    async fn recover(&self, recovery: Recovery) -> Result<String, AnewError> {
         let remains = Remains::read(self.formed.drives(), &self.formed.secret).await?;
         remains.judge(self.me, &self.meet().await)?;
-        let state = State::clone(&remains.state());
+        let mut state = State::clone(&remains.state());
+        let pools: BTreeSet<u16> = self.formed.sets.iter().map(|set| set.at.0).collect();
+        let homes = match recovery {
+            Recovery::Plain if pools.len() > 1 => UNSOUGHT,
+            Recovery::Plain => "",
+            _ => self.doubt_homes(&mut state)?,
+        };
         let buckets = state.buckets.len();
         let generation = self.begin(Ok(remains), state).await?;
         Ok(format!(
             "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n\
              Lost is what other nodes took and this one did not hear of: the last buckets made or deleted, settings, \
              credentials.\n\
-             Start this node as always, then the others: they join it, whether their drives are old or new.\n"
+             {homes}Start this node as always, then the others: they join it, whether their drives are old or new.\n"
         ))
     }
 

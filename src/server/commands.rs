@@ -55,8 +55,8 @@ pub fn run(command: Command) -> Result<(), CommandError> {
         Command::Restore(config, file) => {
             Runtime::new()?.block_on(anew::restore(&config, &file))?
         }
-        Command::Recover(config, trust) => {
-            Runtime::new()?.block_on(anew::recover(&config, trust))?
+        Command::Recover(config, recovery) => {
+            Runtime::new()?.block_on(anew::recover(&config, recovery))?
         }
     };
     Ok(stdout().write_all(said.as_bytes())?)

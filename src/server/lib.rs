@@ -69,8 +69,8 @@ pub use commands::{CommandError, run};
 pub use config::{
     Acme, Address, Banner, CertificateFiles, Certs, Command, Config, Contact, Credential, Endpoint,
     Environment, Error as ConfigError, Guests, Limits, LogFormat, MetricsAccess, NodeAddress,
-    ObjectKeys, Origins, Output, Pool, PoolOrder, ProcessEnvironment, Scheme, Secret, SecretBytes,
-    Tls, Told, Trust, Webhook, Webhooks, read, whoami,
+    ObjectKeys, Origins, Output, Pool, PoolOrder, ProcessEnvironment, Recovery, Scheme, Secret,
+    SecretBytes, Tls, Told, Trust, Webhook, Webhooks, read, whoami,
 };
 pub use form::{FormError, MissingKey, SecretError};
 pub use intent::IntentError;

@@ -28,12 +28,23 @@ pub enum Command {
     BackUp(Contact, PathBuf),
     /// Begin the ledger anew from a backup, on this node, which does not serve.
     Restore(Box<Config>, PathBuf),
-    /// Begin the ledger anew from what this node knows, which does not serve; and whether all drives are to vote as they are.
-    Recover(Box<Config>, bool),
+    /// Begin the ledger anew from what this node knows, which does not serve.
+    Recover(Box<Config>, Recovery),
     /// Look after pools.
     Pool(Contact, PoolOrder),
     /// Look after certificates.
     Certs(Certs),
+}
+
+/// How far what a node knows is believed when the ledger begins anew from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recovery {
+    /// All of it.
+    Plain,
+    /// Not in which pool an object is.
+    MissedMoves,
+    /// Nor which drives vote: all do, as they are.
+    TrustDrives,
 }
 
 /// What is to be done about pools, which are numbered from 0.
@@ -93,9 +104,17 @@ pub fn read(
             common,
             LedgerFlags::Recover {
                 trust_drives,
+                missed_moves,
                 server,
             },
-        ) => Command::Recover(stopped(common, server, &settings)?, trust_drives),
+        ) => {
+            let recovery = match (trust_drives, missed_moves) {
+                (true, _) => Recovery::TrustDrives,
+                (false, true) => Recovery::MissedMoves,
+                (false, false) => Recovery::Plain,
+            };
+            Command::Recover(stopped(common, server, &settings)?, recovery)
+        }
     })
 }
 

@@ -103,6 +103,10 @@ pub(crate) enum LedgerFlags {
         /// rebuilt, as with copies that were made while nodes ran. All nodes must be stopped. What only some drives know may be lost.
         #[arg(long)]
         trust_drives: bool,
+        /// Look for each object in both of two pools: for when objects moved between them while this node was away. Both pools
+        /// must be readable then.
+        #[arg(long, conflicts_with = "trust_drives")]
+        missed_moves: bool,
         #[command(flatten)]
         server: ServerFlags,
     },
