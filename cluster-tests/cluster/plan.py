@@ -45,7 +45,7 @@ class Shared:
 
     def lab(self):
         if not self.running:
-            lab = self.plan.lab(network=self.plan.nodes > 1)
+            lab = self.plan.lab(network=self.plan.nodes > 1, disks=self.plan.nodes > 1)
             try:
                 self.running = lab.start()
             except BaseException as error:
