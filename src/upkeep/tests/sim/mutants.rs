@@ -70,7 +70,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 4),
     (Mutant::DrainUnheard, 1442),
-    (Mutant::VersioningUnheard, 0),
+    (Mutant::VersioningUnheard, 6),
 ];
 
 /// Those for which no seed is noted, and the test that catches them. `README.md` says what each would take.
