@@ -43,13 +43,21 @@ class Pools:
     def __enter__(self):
         for node in self.nodes:
             node.arguments = list(self.named)
-            node.spawn()
-        for node in self.nodes:
-            node.wait()
+        self.start()
         return self
 
     def __exit__(self, *error):
         return self.undo.__exit__(*error)
+
+    def start(self):
+        for node in self.nodes:
+            node.spawn()
+        for node in self.nodes:
+            node.wait()
+
+    def kill(self):
+        for node in self.nodes:
+            node.kill()
 
     def add(self, nodes, drives):
         """One more pool, for those that are started from now on."""
@@ -343,68 +351,53 @@ def the_ledger_is_recovered_without_a_pool_only_once_that_is_empty(plan):
             same(patient(node), bucket, stored, f"recovered, through {node}")
 
 
+@contextlib.contextmanager
+def missed_moves():
+    """Stopped nodes, of which the last was away while a pool was emptied. The first has an `older` backup and a `newer` one.
+    In the end all objects must be read."""
+    pools = Pools(3, (2,))
+    pools.add(pools.nodes[:2], 2)
+    with pools:
+        first, _, last = pools.nodes
+        bucket = first.bucket()
+        stored = fill(patient(first), bucket, 30)
+        ledger(first, "backup", first.address, first.home / "older")
+        last.client().create_bucket(Bucket="later")
+        last.stop()
+        order(first, "decommission", 1)
+        soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
+        ledger(first, "backup", first.address, first.home / "newer")
+        pools.kill()
+        yield pools
+        pools.start()
+        for node in (first, last):
+            same(patient(node), bucket, stored, f"begun anew, through {node}")
+
+
 @check
 @needs(3)
 def a_backup_of_several_pools_is_restored_on_a_node_that_missed_their_moves():
     """Once one that is newer than what the node knows, and once one that is older."""
-    for is_newer in (True, False):
-        pools = Pools(3, (2,))
-        pools.add(pools.nodes[:2], 2)
-        with pools:
-            first, _, last = pools.nodes
-            bucket, backup = first.bucket(), first.home / "backup"
-            stored = fill(patient(first), bucket, 30)
-            ledger(first, "backup", first.address, backup)
-            last.client().create_bucket(Bucket="later")
-            last.stop()
-            order(first, "decommission", 1)
-            soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
-            if is_newer:
-                backup.unlink()
-                ledger(first, "backup", first.address, backup)
-            for node in pools.nodes:
-                node.kill()
-            said = ledger(last, "restore", backup)
+    for backup in ("newer", "older"):
+        with missed_moves() as pools:
+            said = ledger(pools.nodes[-1], "restore", pools.nodes[0].home / backup)
             equal("begins anew" in said, True, said)
-            for node in pools.nodes:
-                node.spawn()
-            for node in pools.nodes:
-                node.wait()
-            same(patient(first), bucket, stored, "restored")
 
 
 @check
 @needs(3)
 def the_ledger_is_recovered_on_a_node_that_missed_moves():
-    """Once its operator knows that, and once he does as the command tells him."""
-    def start():
-        for node in pools.nodes:
-            node.spawn()
-        for node in pools.nodes:
-            node.wait()
-
+    """Once its operator knows that, and once does as the command tells."""
     for flags in (["--missed-moves"], []):
-        pools = Pools(3, (2,))
-        pools.add(pools.nodes[:2], 2)
-        with pools:
-            first, _, last = pools.nodes
-            bucket, backup = first.bucket(), first.home / "backup"
-            stored = fill(patient(first), bucket, 30)
-            last.stop()
-            order(first, "decommission", 1)
-            soon("the pool is empty", lambda: fares(first, 1).endswith("empty"), MOVE_SECONDS)
-            for node in pools.nodes:
-                node.kill()
+        with missed_moves() as pools:
+            last = pools.nodes[-1]
             said = ledger(last, "recover", *flags)
             equal(("begins anew" in said, "are not found" in said), (True, not flags), said)
-            start()
             if not flags:
-                ledger(last, "backup", last.address, backup)
-                for node in pools.nodes:
-                    node.kill()
-                ledger(last, "restore", backup)
-                start()
-            same(patient(last), bucket, stored, f"recovered with {flags}")
+                pools.start()
+                ledger(last, "backup", last.address, last.home / "backup")
+                pools.kill()
+                ledger(last, "restore", last.home / "backup")
 
 
 @check
