@@ -293,11 +293,11 @@ def files(drive):
 
 @check
 @needs(3)
-def a_drive_of_another_store_is_refused_and_left_alone(lab):
-    with Server() as stranger:
+def a_drive_of_another_store_is_refused_and_left_alone(plan):
+    with plan.lab() as lab, Server() as stranger:
         fill(stranger, 10)
         stranger.stop()
-        node = lab.nodes[2]
+        node = lab.start().nodes[2]
         drive, own = node.drives[0], node.home / "own"
         stored = [fill(node, 20)]
         node.stop()
