@@ -225,9 +225,11 @@ impl LocalDrive {
         self.tell_to_stop();
         self.join();
         let position = self.shared.position.load(Ordering::Acquire);
-        let shared = Arc::downgrade(&self.shared);
+        let mut shared = Arc::clone(&self.shared);
         drop(self);
-        while shared.strong_count() > 0 {
+        // Dropped here: on another thread the count would be nought before the lock is given back.
+        while let Err(held) = Arc::try_unwrap(shared) {
+            shared = held;
             thread::sleep(Duration::from_millis(10));
         }
         position
