@@ -10,7 +10,7 @@ use std::time::Duration;
 use drive::Drive;
 use ledger::{Backup, BackupError, Met, Objection, Remains, State, Wire, meet};
 use peer::{Authority, Peers};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
 use crate::assemble::interfaces;
@@ -102,7 +102,7 @@ pub(crate) async fn recover(config: &Config, recovery: Recovery) -> Result<Strin
         Recovery::TrustDrives => node.trust().await,
         Recovery::Plain | Recovery::MissedMoves => node.recover(recovery).await,
     };
-    node.close().await;
+    node.formed.close().await;
     recovered
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn restore(config: &Config, path: &Path) -> Result<String, Anew
         Ok((index, state)) => node.restore(index, state).await,
         Err(why) => Err(wrong(why)),
     };
-    node.close().await;
+    node.formed.close().await;
     restored
 }
 
@@ -320,15 +320,6 @@ impl Stopped {
         let fences = local.iter().map(|drive| drive.newest_fence());
         fences.max().unwrap_or_default().generation()
     }
-
-    /// Closes the drives, so that the next start has nothing to replay.
-    async fn close(self) {
-        let mut closing = JoinSet::new();
-        for drive in self.formed.local() {
-            closing.spawn_blocking(move || drive.close());
-        }
-        while closing.join_next().await.is_some() {}
-    }
 }
 
 #[cfg(test)]
@@ -342,7 +333,7 @@ mod tests {
 
     use super::*;
     use crate::config::load;
-    use crate::rig::{DRIVES, Node};
+    use crate::rig::{DRIVES, Node, release};
 
     /// The server of `rig`, stopped.
     async fn stopped(home: &Path) -> Stopped {
@@ -378,7 +369,8 @@ mod tests {
             let (index, state) = backup.open(&stopped.formed.secret).unwrap();
             let said = stopped.restore(index, state).await.unwrap();
             assert!(said.contains("Lost are the buckets made since"), "{said}");
-            stopped.close().await;
+            stopped.formed.close().await;
+            release(&stopped.formed).await;
             let node = Node::start(home.path()).await;
             node.check(round).await;
             // The same again, by an order of this generation.
@@ -421,6 +413,6 @@ mod tests {
             "{refused}"
         );
         assert_eq!(drives[0].meta_scan(ledger).await.unwrap(), before);
-        stopped.close().await;
+        stopped.formed.close().await;
     }
 }

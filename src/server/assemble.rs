@@ -490,11 +490,7 @@ async fn close(begun: Begun) {
     let (ledger, formed) = (&begun.ledger, &begun.formed);
     let drives = async {
         ledger.close().await;
-        let mut closing = JoinSet::new();
-        for drive in formed.local() {
-            closing.spawn_blocking(move || drive.close());
-        }
-        while closing.join_next().await.is_some() {}
+        formed.close().await;
     };
     if timeout(CLOSE_WAIT, drives).await.is_err() {
         tracing::warn!("a drive was not closed; its log is replayed at the next start");

@@ -18,7 +18,7 @@ use drive::Limits;
 use tempfile::TempDir;
 
 use crate::intent::joining;
-use crate::rig::{FILES, Node};
+use crate::rig::{FILES, Node, release};
 
 /// Each file's bytes that are flipped, if nothing else is asked for.
 const EVERY: usize = 997;
@@ -174,11 +174,13 @@ struct Place<'l> {
 
 impl Left {
     fn behind(home: &Path) -> Self {
-        block_on(async {
+        let formed = block_on(async {
             let node = start(home).await;
             node.fill().await;
             node.check("before").await;
+            node.formed
         });
+        block_on(release(&formed));
         let killed = Kept::of(home);
         block_on(async {
             let node = start(home).await;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use drive::{Drive, Formatted, Found, Identity, Limits, LocalDrive, Options, Standing, Status};
 use ledger::ClusterSecret;
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use types::{DeploymentId, DriveId, NodeId};
 
 use crate::config::{Config, Endpoint, ObjectKeys};
@@ -117,6 +118,15 @@ impl Formed {
     /// The drives that are on this node and open. Not to be kept: what is kept is not closed.
     pub(crate) fn local(&self) -> Vec<Arc<LocalDrive>> {
         self.own().filter_map(|seat| seat.local()).collect()
+    }
+
+    /// Closes them side by side, so that the next start has nothing to replay. They stay locked until they are dropped.
+    pub(crate) async fn close(&self) {
+        let mut closing = JoinSet::new();
+        for drive in self.local() {
+            closing.spawn_blocking(move || drive.close());
+        }
+        while closing.join_next().await.is_some() {}
     }
 }
 

@@ -185,7 +185,7 @@ impl Drop for Guest {
 
 /// Waits until nothing is left of a drive that left its seat; says what it acknowledged last. As long as
 /// the disk holds one of its threads it is not free to be opened again.
-fn close(mut drive: Arc<LocalDrive>) -> u64 {
+pub(crate) fn close(mut drive: Arc<LocalDrive>) -> u64 {
     loop {
         match Arc::try_unwrap(drive) {
             Ok(drive) => return drive.abandon(),

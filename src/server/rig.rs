@@ -26,6 +26,7 @@ use crate::form::{Formed, form_within};
 use crate::intent::{joining, seat_drives};
 use crate::memory::Wiping;
 use crate::rebuild::{activate, admit, store_seat};
+use crate::reseat;
 use crate::stored::open_store;
 
 /// As the binary has it.
@@ -406,7 +407,16 @@ impl Node {
 
     pub(crate) async fn stop(self) {
         self.ledger.close().await;
-        let close = move || self.formed.local().iter().for_each(|drive| drive.close());
-        tokio::task::spawn_blocking(close).await.unwrap();
+        drop((self.store, self.ledger));
+        self.formed.close().await;
+        release(&self.formed).await;
+    }
+}
+
+/// Frees the drives for the next start, as the end of a process does: tasks may hold their seats for a while yet.
+pub(crate) async fn release(formed: &Formed) {
+    for drive in formed.own().filter_map(|seat| seat.leave("stopped")) {
+        let freed = tokio::task::spawn_blocking(move || reseat::close(drive));
+        freed.await.unwrap();
     }
 }

@@ -349,6 +349,17 @@ fn a_drive_that_was_replaced_is_rebuilt_if_a_start_finds_it_again() {
     });
 }
 
+/// Fails if these tests' next start races with the tasks of the last one.
+#[test]
+fn a_stop_frees_drives_whose_seats_are_still_held() {
+    block_on(async {
+        let scene = Scene::filled().await;
+        let _held = Arc::clone(&scene.node.formed);
+        let scene = Scene::at(scene.stop().await).await;
+        scene.node.check("started again").await;
+    });
+}
+
 /// Fails if a seat takes a drive that is not its own, or writes to it.
 #[test]
 fn another_drive_in_its_place_is_left_alone() {
