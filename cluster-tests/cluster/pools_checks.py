@@ -296,6 +296,33 @@ def a_new_node_that_is_stopped_early_keeps_the_numbers_it_was_told(plan):
 
 @check
 @needs(3)
+def an_emptied_first_pool_with_another_root_founds_nothing_while_the_second_starts():
+    """Its nodes would be enough for that. The others have no majority, and take a while to call them strangers."""
+    def starts(nodes):
+        return [node.log.read_text().count("knows its deployment") for node in nodes]
+
+    pools = Pools(4, ())
+    blank, old = pools.nodes[:2], pools.nodes[2:]
+    for nodes in (blank, old):
+        pools.add(nodes, 1)
+    with pools:
+        soon("the numbers are noted", lambda: all(any(node.home.glob("pool1/1/**/sarsen.layout")) for node in old))
+        pools.kill()
+        for node in old:
+            node.spawn()
+        soon("they answer", lambda: starts(old) == [2, 2])
+        for node in blank:
+            empty(node.home / "pool0" / "1")
+            node.root = {**node.root, "SARSEN_ROOT_PASSWORD": "another-secret"}
+            node.spawn()
+        soon("they end, or go on", lambda: 2 in starts(blank) or not any(node.is_alive() for node in blank), 60)
+        equal(starts(blank), [1, 1], "deployments that they knew")
+        for node in blank:
+            says(node, "another root credential or cluster secret than the others")
+
+
+@check
+@needs(3)
 def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
     """Each would learn it from the others, who are about to do the same."""
     with Pools(3, (2, 2)) as pools:

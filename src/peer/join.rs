@@ -37,6 +37,8 @@ const ASKED_WITHIN: Duration = Duration::from_secs(10);
 const EXPORTER: &[u8] = b"EXPORTER-sarsen-join";
 const SALT_CONTEXT: &str = "sarsen join key salt v1";
 const PROOF_LEN: usize = 32;
+/// In the place of its proof, from a host that cannot tell yet who is a stranger.
+const NOT_YET: [u8; PROOF_LEN] = [0; PROOF_LEN];
 const NAME: &str = "sarsen-join";
 
 /// Why there was no conversation.
@@ -48,6 +50,9 @@ pub enum JoinError {
     /// The other side does not know the key: it has another root credential.
     #[error("the other side has another root credential")]
     Stranger,
+    /// The host has another key, and may learn a newer one. Nothing proves who said so.
+    #[error("the other side does not know yet which root credential counts")]
+    NotYet,
     /// A message is longer than either side takes.
     #[error("a message of {0} bytes is too long")]
     TooLong(usize),
@@ -159,6 +164,9 @@ async fn converse(
         }
         read => read?,
     };
+    if proof == NOT_YET {
+        return Err(JoinError::NotYet);
+    }
     let proven = key.code(Side::Host, &session).verify_slice(&proof);
     proven.map_err(|_| JoinError::Stranger)?;
     send(&mut stream, request, REQUEST_LEN_MAX).await?;
@@ -172,7 +180,7 @@ pub fn caller(stream: &server::TlsStream<Socket>) -> String {
 }
 
 /// Answers the one question of a caller that knows the key. The handshake was done under
-/// [`join_server_config`]. A stranger learns that it is one when the stream is dropped.
+/// [`join_server_config`]. A stranger learns that it is one when the stream is dropped, unless it is [`put_off`].
 pub async fn host<A: Future<Output = Vec<u8>>>(
     stream: &mut server::TlsStream<Socket>,
     key: &JoinKey,
@@ -183,6 +191,16 @@ pub async fn host<A: Future<Output = Vec<u8>>>(
     send(stream, &answer(request).await, ANSWER_LEN_MAX).await?;
     stream.shutdown().await?;
     Ok(())
+}
+
+/// Has a stranger get [`JoinError::NotYet`].
+pub async fn put_off(mut stream: server::TlsStream<Socket>) {
+    let told = async {
+        stream.write_all(&NOT_YET).await?;
+        stream.shutdown().await
+    };
+    // One that does not listen needs no answer.
+    let _ = timeout(ASKED_WITHIN, told).await;
 }
 
 async fn asked(

@@ -28,7 +28,7 @@ use std::time::Duration;
 use peer::{Authority, Credentials, Host, JOIN_ALPN, JoinError, Mismatches, NODE_ALPN, Peers};
 use rustls::ServerConfig;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
 use types::{NodeId, StartId};
 
@@ -177,7 +177,7 @@ impl Entrance for Gate {
                 strangers.turn_away(&caller, "root credential or cluster secret", &error);
                 if !may_tell && matches!(error, JoinError::Stranger) {
                     // It may know a newer root than this node does yet. Told that it is wrong, it would end.
-                    sleep(2 * found::ANSWER_WITHIN).await;
+                    peer::join::put_off(stream).await;
                 }
             }
         })

@@ -22,7 +22,7 @@ use crate::cluster::{Patience, Place, addresses};
 use crate::form::random;
 
 /// How long another node may take to answer.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Between two attempts, so that one node can finish.
 const PAUSE_MS_MIN: u64 = 100;
 const PAUSE_MS_SPREAD: u64 = 500;
@@ -69,6 +69,8 @@ struct Heard<T> {
     decided: Option<T>,
     /// Who answered until then.
     answered: BTreeSet<NodeId>,
+    /// Who has drives of a deployment, and does not know yet whether this node's credential is its root.
+    unsure: BTreeSet<NodeId>,
 }
 
 impl Founder {
@@ -215,7 +217,7 @@ impl Founder {
             let heard = self.ask_all(&Question::Founded, hear).await?;
             let decided = match heard.decided.or(self.founded()) {
                 Some(founding) => Some(founding),
-                None if founders.contains(&self.me) => {
+                None if founders.contains(&self.me) && heard.unsure.is_empty() => {
                     self.attempt(&mut proposer, &belonging).await?
                 }
                 None => None,
@@ -230,6 +232,11 @@ impl Founder {
                 for (node, deployment) in &belonging {
                     tracing::warn!(
                         "node {node} has drives of deployment {deployment}, and cannot take this one in yet: no other is founded while it runs"
+                    );
+                }
+                for node in &heard.unsure {
+                    tracing::warn!(
+                        "node {node} has drives of a deployment, and was started with another root credential or cluster secret: no other is founded while it starts"
                     );
                 }
                 let answer = |node: &NodeId| *node == self.me || heard.answered.contains(node);
@@ -304,9 +311,14 @@ impl Founder {
             .collect();
         let others = asked.len();
         let (mut answered, mut differences) = (BTreeSet::new(), Vec::new());
+        let mut unsure = BTreeSet::new();
         while let Some((node, answer)) = asked.next().await {
             let answer = match answer {
                 Ok(answer) => serde_json::from_slice(&answer).unwrap_or(Answer::Unknown),
+                Err(JoinError::NotYet) => {
+                    unsure.insert(node);
+                    Answer::Unknown
+                }
                 Err(JoinError::Stranger) => {
                     differences.push(
                         "has another root credential or cluster secret than the others".to_owned(),
@@ -336,7 +348,11 @@ impl Founder {
                 answer => hear(node, answer),
             };
             if decided.is_some() {
-                return Ok(Heard { decided, answered });
+                return Ok(Heard {
+                    decided,
+                    answered,
+                    unsure,
+                });
             }
         }
         match differences.pop() {
@@ -345,6 +361,7 @@ impl Founder {
             _ => Ok(Heard {
                 decided: None,
                 answered,
+                unsure,
             }),
         }
     }
