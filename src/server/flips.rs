@@ -356,11 +356,14 @@ fn a_flip_of_any_byte_of_a_frame_is_served_around_and_repaired() {
         node.fill().await;
         node.make_whole("before").await;
         // What was replaced goes a little later.
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let mut found = Vec::new();
-        files(&scratch.path().join("2/shards"), &mut found);
+        let (mut found, filled) = (Vec::new(), Instant::now());
+        while found.len() != FILES {
+            assert!(filled.elapsed() < Duration::from_secs(30), "{found:?}");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            found.clear();
+            files(&scratch.path().join("2/shards"), &mut found);
+        }
         found.sort();
-        assert_eq!(found.len(), FILES);
         let began = Instant::now();
         for (number, path) in found.iter().enumerate() {
             let before = frames(path);

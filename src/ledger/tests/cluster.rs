@@ -7,13 +7,13 @@ mod anew;
 #[path = "cluster/net.rs"]
 mod net;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use drive::Fault;
 use futures_util::future::join_all;
 use ledger::{Command, DriveSeat, Grant, ProposeError, Refusal};
 use net::{Cluster, create};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -68,7 +68,7 @@ async fn a_change_is_made_once_though_answers_are_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
     let cluster = Cluster::form(3).await;
     cluster.ledger(1).propose(create("before")).await.unwrap();
