@@ -41,7 +41,7 @@ pub(crate) struct ShardFiles {
     directories: RwLock<Directories>,
     open_files: OpenFiles,
     buffers: FrameBuffers,
-    syncs: Syncs,
+    pub(super) syncs: Syncs,
     failpoints: Failpoints,
     // Whole and synced, waiting for their commit.
     waiting: Mutex<HashMap<DataId, Waiting>>,

@@ -81,6 +81,18 @@ impl Fixture {
     }
 }
 
+#[tokio::test]
+async fn a_long_file_is_synced_before_its_end() {
+    let fixture = Fixture::new(PATIENT);
+    let (mut stage, began) = (fixture.begin(1), Instant::now());
+    while fixture.files.syncs.last() <= began {
+        assert!(began.elapsed() < PATIENT, "nothing is synced");
+        stage.append(content(1, 1 << 18)).await.unwrap();
+        tokio::time::sleep(IMPATIENT).await;
+    }
+    stage.finish().await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_stages_at_once_each_keep_their_bytes_in_order() {
     let fixture = Arc::new(Fixture::new(PATIENT));

@@ -71,6 +71,12 @@ impl Syncs {
         if is_due { self.run(sync) } else { Ok(()) }
     }
 
+    /// When the last one ended.
+    #[cfg(test)]
+    pub(super) fn last(&self) -> Instant {
+        self.pace.lock().last
+    }
+
     /// Whether one ever failed with an I/O error.
     pub(super) fn failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
