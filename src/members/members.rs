@@ -26,6 +26,12 @@ use crate::wire::{self, Inbox, Post};
 /// three or four others a round, so news takes two rounds through a dozen of nodes. With
 /// [`crate::pulse::SILENT_BEATS_MAX`] a dead process is noticed after 1.0 to 1.3 seconds.
 const BEAT: Duration = Duration::from_millis(100);
+const _: () = assert!(
+    BEAT.saturating_mul(crate::pulse::SILENT_BEATS_MAX)
+        .as_secs()
+        >= 1,
+    "a node believes in its buckets for a second of silence (decision 0030)"
+);
 /// No key is ever deleted, so this does not matter.
 const DELETED_KEPT: Duration = Duration::from_secs(3600);
 
