@@ -330,8 +330,7 @@ def all_nodes_at_once_without_a_pool_keep_their_ledger(plan):
         stored = fill(patient(nodes[1]), bucket, 30)
 
         def all_anew(named):
-            for node in nodes:
-                node.kill()
+            pools.kill()
             for node in nodes:
                 node.arguments = named
                 node.spawn()
@@ -352,17 +351,13 @@ def the_ledger_is_recovered_without_a_pool_only_once_that_is_empty(plan):
     with Pools(3, (2, 2)) as pools:
         nodes, bucket = pools.nodes, pools.nodes[0].bucket()
         first, stored = nodes[0], fill(patient(nodes[1]), bucket, 30)
-        for node in nodes:
-            node.kill()
+        pools.kill()
         first.arguments = pools.named[:1]
         # Had the first one begun anew, this node would be a majority; had it forgotten the pool, it would not ask.
         for _ in range(2):
             refuses("pool 1 is in use", first, "recover")
         first.arguments = pools.named
-        for node in nodes:
-            node.spawn()
-        for node in nodes:
-            node.wait()
+        pools.start()
         same(patient(first), bucket, stored, "after the refusals")
         order(first, "decommission", 1)
         soon("the pool is empty", lambda: "empty" in fares(first, 1), MOVE_SECONDS)
@@ -371,10 +366,8 @@ def the_ledger_is_recovered_without_a_pool_only_once_that_is_empty(plan):
             node.arguments = pools.named[:1]
         said = ledger(first, "recover")
         equal("begins anew" in said, True, said)
+        pools.start()
         for node in nodes:
-            node.spawn()
-        for node in nodes:
-            node.wait()
             same(patient(node), bucket, stored, f"recovered, through {node}")
 
 
