@@ -57,6 +57,8 @@ def seeing(own, at):
 class Door(Server):
     """A place where clients are served, at an address of its own."""
 
+    answer_seconds = 10
+
     def __init__(self, host, port, drives=0):
         super().__init__(drives, variables=dict(PUBLIC))
         self.host, self.port = host, port
@@ -66,7 +68,7 @@ class Door(Server):
         return f"{self.host}:{self.port}"
 
     def plain(self, method, target, payload=None, headers=None):
-        with contextlib.closing(http.client.HTTPConnection(self.host, self.port, timeout=10)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.host, self.port, timeout=self.answer_seconds)) as connection:
             connection.request(method, target, payload, headers or {})
             answer = connection.getresponse()
             return answer.status, dict(answer.getheaders()), answer.read()

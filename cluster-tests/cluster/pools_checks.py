@@ -2,11 +2,13 @@
 
 import contextlib
 import pathlib
+import re
 import tempfile
 import time
 import types
+from concurrent.futures import ThreadPoolExecutor
 
-from deployment_checks import call
+from deployment_checks import archive, call
 from effect_checks import empty_a_pool_and_fill_it_again
 from fault_checks import read_only
 from forming_checks import says
@@ -486,6 +488,33 @@ def new_nodes_take_the_place_of_old_ones_while_clients_go_on(plan):
         for node in new:
             same(patient(node), bucket, stored, f"through {node}")
         equal(len(order(new[0], "status").splitlines()), 1, "pools")
+
+
+@check
+@needs(3)
+def versioning_is_not_said_to_be_enabled_while_old_holders_cannot_be_shut_out():
+    """The ledger has its majority, and a pool is away with its nodes. These may be cut off, and write there by what they knew."""
+    def enable():
+        imported = beside.submit(call, first, "PUT", "import-bucket-metadata", archive({f"{bucket}/versioning.xml": enabled}))
+        return first.signed("PUT", f"/{bucket}", enabled, query="versioning=")[0], imported.result()["buckets"][bucket]["versioning"]
+
+    enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    pools = Pools(5, ())
+    first, away = pools.nodes[0], pools.nodes[3:]
+    pools.add(pools.nodes[:3], 1)
+    pools.add(away, 1)
+    first.answer_seconds = 60
+    with pools, ThreadPoolExecutor(1) as beside:
+        bucket = first.bucket()
+        soon("all hold slots", lambda: any(re.search("slots were granted.* nodes=5", node.log.read_text()) for node in pools.nodes), 60)
+        for node in away:
+            node.kill()
+        soon("the ledger goes on", lambda: first.signed("PUT", "/later")[0] in (200, 409))
+        status, told = enable()
+        equal((status, "may not have heard" in told.get("error", "")), (503, True), f"without the pool: {told}")
+        for node in away:
+            node.spawn()
+        soon("it is enabled", lambda: enable() == (200, {"isSet": True}), 60)
 
 
 def settled(nodes):
