@@ -7,7 +7,7 @@ import time
 
 from damage_checks import fill, verify
 from forming_checks import serves
-from harness import BINARY, PASSWORD, check, equal
+from harness import BINARY, PASSWORD, check, equal, soon
 from lab import Lab, Node
 from plan import needs
 from repair_checks import PUBLIC, flipped
@@ -43,7 +43,8 @@ def files(node):
 def a_backup_of_serving_nodes_is_restored(plan):
     with plan.lab() as lab:
         lab.start()
-        first, last = lab.nodes[0], lab.nodes[-1]
+        last = lab.leader()
+        first = next(iter(lab.others(last)), last)
         stored, backup = [fill(first, 20)], first.home / "ledger.backup"
         refuses("another root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x")
         equal(backup.exists(), False, "a file without a backup")
@@ -59,8 +60,7 @@ def a_backup_of_serving_nodes_is_restored(plan):
         first.stop()
         if len(lab.nodes) > 1:
             refuses(r"node \d runs: stop all nodes", first, "restore", backup)
-        for node in lab.alive():
-            node.stop()
+        lab.kill()
         before = files(first)
         for wrong, why in [(whole[:-1], "damaged"), (flipped(whole, 99), "damaged"), (b"PK", "no backup of a ledger")]:
             backup.write_bytes(wrong)
@@ -68,7 +68,12 @@ def a_backup_of_serving_nodes_is_restored(plan):
         equal(files(first) == before, True, "a refused backup changed nothing")
         backup.write_bytes(whole)
         print(ledger(first, "restore", backup).strip(), flush=True)
-        lab.start()
+        first.spawn()
+        soon("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
+        # The others are a majority of the old ledger, and have its leader.
+        lab.mend()
+        for node in lab.others(first):
+            equal(re.findall("this one learns it|S3 API: ready", node.log.read_text())[1], "this one learns it", f"what {node} did first")
         serves(lab, stored, "restored")
         equal(last.s3.get_bucket_tagging(**at)["TagSet"], tags, "a setting that was deleted after the backup")
         lab.healed()

@@ -171,6 +171,19 @@ impl Ledger {
         Ok(())
     }
 
+    /// Whether a node answers that has a newer generation of the ledger. Whatever this one changes is given up then,
+    /// though it may have a majority.
+    pub async fn is_superseded(&self) -> bool {
+        let own = self.view().generation;
+        let others = self.nodes.keys().filter(|node| **node != self.node);
+        let newer = join_all(others.map(|node| async move {
+            let link = self.link(*node);
+            let reply = timeout(MEET_WAIT, link.ask(&Request::Meet, MEET_WAIT)).await;
+            matches!(reply, Ok(Ok(Reply::Meet { generation, .. })) if generation > own)
+        }));
+        newer.await.contains(&true)
+    }
+
     /// Another node began the ledger anew: this one has no vote any more until a leader has taught it all.
     pub(crate) async fn learn_anew(&self) -> Result<(), Error> {
         if !self.newcomer.load(Ordering::SeqCst) {

@@ -23,7 +23,7 @@ use crate::cluster::links::{GossipAnswers, GossipPost, LedgerAnswers, LedgerWire
 use crate::cluster::pledges::Pledges;
 use crate::cluster::relay::Relay;
 use crate::cluster::ties::{Ties, Voice};
-use crate::cluster::{Gate, Place, addresses, growth, lessor, roster, seating};
+use crate::cluster::{Gate, Patience, Place, addresses, growth, lessor, roster, seating};
 use crate::config::{Config, Credential};
 use crate::form::{
     FormError, Formed, Looked, SecretError, has_fewer_pools, look, positions, random,
@@ -39,6 +39,7 @@ use crate::this_node::online;
 
 /// How long the ledger may take before the log says so.
 const LEDGER_WAIT: Duration = Duration::from_secs(10);
+const ASK_EVERY: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long the drives of other nodes may take to be heard of.
 const HEAR_WAIT: Duration = Duration::from_secs(1);
@@ -395,10 +396,25 @@ async fn open_ledger(
     Ok(opened.await.map_err(|error| intent::blame(formed, error))?)
 }
 
+/// Nodes that start together after a restore on another are a majority of the ledger that was given up: they must not serve by it.
+async fn newest_ledger(ledger: &Ledger) -> Result<(), ledger::Error> {
+    let mut patience = Patience::new();
+    loop {
+        ledger.ready(LEDGER_WAIT).await?;
+        if !ledger.is_superseded().await {
+            return Ok(());
+        }
+        if patience.is_over() {
+            tracing::warn!("waiting to learn the ledger that another node has begun anew");
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
 /// Waits for a majority of the nodes. If none comes, those that ask for the secret may be needed for one: they are known
 /// by what this node has.
 async fn wait_for_ledger(gate: &Gate, place: &Place, ledger: &Ledger, members: &Members) {
-    while let Err(error) = ledger.ready(LEDGER_WAIT).await {
+    while let Err(error) = newest_ledger(ledger).await {
         let living: BTreeSet<NodeId> = members.living().map(|member| member.node).collect();
         let silent = addresses(&place.nodes, |node| !living.contains(node));
         tracing::warn!(%error, silent, "waiting for a majority of the nodes");

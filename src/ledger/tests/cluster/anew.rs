@@ -85,8 +85,11 @@ async fn a_survivor_begins_anew_and_all_others_join_it() {
     cluster.start(2).await;
     let early = cluster.ledger(1).ready(Duration::from_secs(3)).await;
     assert!(early.is_err(), "two of four are no ledger");
-    cluster.start(4).await;
     let old = cluster.ledger(1);
+    assert!(!old.is_superseded().await, "nobody is there to say so");
+    cluster.start(4).await;
+    assert!(old.is_superseded().await || old.view().generation == 3);
+    assert!(!cluster.ledger(4).is_superseded().await);
     let made = timeout(Duration::from_secs(3), old.propose(create("old"))).await;
     assert!(!matches!(made, Ok(Ok(_))), "node 4 has no part in it");
     cluster.start(3).await;
