@@ -6,9 +6,9 @@ use tonic::Status;
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
 /// The newest version that this node knows.
-const NEWEST: u32 = 4;
+const NEWEST: u32 = 5;
 /// The oldest one. Whatever it asks unbidden, a node of that version understands.
-const OLDEST: u32 = 4;
+const OLDEST: u32 = 5;
 
 /// Notes the versions in a request.
 pub(crate) fn mark(headers: &mut HeaderMap) {
@@ -44,9 +44,9 @@ mod tests {
             headers.insert(NEWEST_HEADER, newest.into());
             check(&headers).map_err(|refusal| refusal.message().to_owned())
         };
-        assert_eq!((ask(3, 4), ask(4, 5)), (Ok(()), Ok(())));
-        assert!(ask(3, 3).is_err());
-        let refusal = "it speaks protocols 4 to 4, and not 5 to 6";
-        assert_eq!(ask(5, 6), Err(refusal.to_owned()));
+        assert_eq!((ask(4, 5), ask(5, 6)), (Ok(()), Ok(())));
+        assert!(ask(4, 4).is_err());
+        let refusal = "it speaks protocols 5 to 5, and not 6 to 7";
+        assert_eq!(ask(6, 7), Err(refusal.to_owned()));
     }
 }

@@ -12,7 +12,7 @@ use memmap2::{Advice, MmapMut};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 
 /// How many buffers there may be. One holds a block with its parity, 2 MiB at two data and two
 /// parity shards.
@@ -43,11 +43,11 @@ impl BufferPool {
     /// A buffer of `len` bytes of undefined (but initialised) content, once there is one.
     pub(crate) async fn take(&self, len: usize) -> Result<Buffer, Error> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        let permit = permit.map_err(|_| Error::Unavailable("shutting down"))?;
+        let permit = permit.map_err(|_| Error::Unavailable(Cause::ShuttingDown))?;
         let kept = self.free.lock().pop().filter(|kept| kept.len() >= len);
         let pages = match kept {
             Some(kept) => kept,
-            None => map(len).map_err(|_| Error::Unavailable("out of memory"))?,
+            None => map(len).map_err(|_| Error::Unavailable(Cause::OutOfMemory))?,
         };
         Ok(Buffer {
             memory: Memory::Pages(pages),

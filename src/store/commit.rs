@@ -17,7 +17,7 @@ use types::{Head, Kind, Order, Placed, StorageClass, VersionId, WriteSet};
 
 use crate::answers::{Answer, Answers};
 use crate::binding::bind;
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::gates::Pass;
 use crate::heal::Depth;
 use crate::holder::Lease;
@@ -40,7 +40,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// What a write ends with that was ordered, and may be on some drives, when another holder took the
 /// slot: that one's first touch decides.
-const CUT_OFF: Error = Error::Unavailable("another holder took the key's slot during the write");
+const CUT_OFF: Error = Error::Unavailable(Cause::FencedDuringCommit);
 
 /// What a commit carries for the drives.
 #[derive(Clone)]
@@ -195,10 +195,8 @@ impl InFlight {
             Ok(Standing::Agreed) => Ok(()),
             Ok(Standing::Deposed) => Err(CUT_OFF),
             Ok(Standing::Short) if flight.full() => Err(Error::Full),
-            Ok(Standing::Short) => Err(Error::Unavailable("too few drives took the write")),
-            Err(_) => Err(Error::Unavailable(
-                "the drives did not take the write in time",
-            )),
+            Ok(Standing::Short) => Err(Error::Unavailable(Cause::CommitQuorum)),
+            Err(_) => Err(Error::Unavailable(Cause::CommitTimeout)),
         }
     }
 }

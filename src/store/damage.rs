@@ -9,7 +9,7 @@ use types::{BucketId, Head, Kind, ObjectKey, Timestamp};
 
 use crate::decide::{Decided, UNDECIDABLE, Voices, decide_presuming};
 use crate::errand::{Errand, Outcome, Work};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::get::Found;
 use crate::heal::Depth;
 use crate::inline::Whose;
@@ -87,9 +87,7 @@ impl Store {
             for response in self.holders.send_all(request).await {
                 let response = response.ok().and_then(|bytes| unpack(bytes).ok());
                 let Some(Ok::<_, Error>(Outcome::Suspects(remote))) = response else {
-                    return Err(Error::Unavailable(
-                        "a node did not report its damaged objects",
-                    ));
+                    return Err(Error::Unavailable(Cause::DamageReportMissing));
                 };
                 registers.extend(remote);
             }

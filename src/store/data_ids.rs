@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use types::DataId;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 
 /// So many files in a row share their directories.
 const NEIGHBOURS: usize = 64;
@@ -23,7 +23,7 @@ impl DataIds {
     /// For bytes that get no file.
     pub(crate) fn inline() -> Result<DataId, Error> {
         let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes).map_err(|_| Error::Unavailable("no randomness to be had"))?;
+        getrandom::fill(&mut bytes).map_err(|_| Error::Unavailable(Cause::RandomSourceFailed))?;
         Ok(DataId::from_bytes(bytes))
     }
 

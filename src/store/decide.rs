@@ -8,7 +8,7 @@ use quorum::{History, Touch, first_touch_presuming, first_touch_without};
 use tokio::time::timeout;
 use types::{Head, Order, Slot, VersionId};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::expect::Expect;
 use crate::gates::Pass;
 use crate::heal::Depth;
@@ -18,9 +18,7 @@ use crate::set::{Asked, ErasureSet};
 use crate::shards::too_few;
 
 /// The result of a request that depends on a record which rule 3 cannot decide.
-pub(crate) const UNDECIDABLE: Error = Error::Unavailable(UNDECIDABLE_TEXT);
-pub(crate) const UNDECIDABLE_TEXT: &str =
-    "an interrupted write is undecidable: bring drives back, or see `sarsen admin damage list`";
+pub(crate) const UNDECIDABLE: Error = Error::Unavailable(Cause::Undecidable);
 
 /// Whether [`recommit`] failed for lack of readable shards, before it sent anything.
 pub(crate) fn lacks_shards(error: &Error) -> bool {
@@ -100,7 +98,7 @@ impl Voices {
         let is_slow = (0..set.len()).any(|place| set.laggards.is_slow(place));
         let soon = if is_slow { SOON_SLOW } else { SOON };
         let heard = timeout(soon, asking).await;
-        heard.unwrap_or(Err(Error::Unavailable("not all drives answer soon")))
+        heard.unwrap_or(Err(Error::Unavailable(Cause::DriveTimeout)))
     }
 }
 
@@ -178,12 +176,12 @@ pub(crate) async fn decide_presuming(
                     object = set.object_name(register),
                     "two holders share an epoch"
                 );
-                return Err(Error::Unavailable("two rows carry one order"));
+                return Err(Error::Unavailable(Cause::ConflictingRecords));
             }
             Touch::Wait => {}
         }
     }
-    Err(Error::Unavailable("the key's history stays undecided"))
+    Err(Error::Unavailable(Cause::RecoveryIncomplete))
 }
 
 /// Chooses the next step when rule 3 waits, but no further response will arrive.

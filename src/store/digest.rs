@@ -4,7 +4,7 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest as Crc};
 use erasure::Md5;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::md5::{Md5Lanes, Md5Stream};
 
 /// MD5 of a document.
@@ -53,14 +53,14 @@ impl Digests {
         }
         match self.md5.update(summed.unwrap_or(pieces)).await {
             true => Ok(()),
-            false => Err(Error::Unavailable("the body's hash is lost")),
+            false => Err(Error::Unavailable(Cause::HashFailed)),
         }
     }
 
     /// MD5 and CRC of everything.
     pub(crate) async fn finish(self) -> Result<([u8; 16], u64), Error> {
         let md5 = self.md5.finish().await;
-        let md5 = md5.ok_or(Error::Unavailable("the body's hash is lost"))?;
+        let md5 = md5.ok_or(Error::Unavailable(Cause::HashFailed))?;
         Ok((md5, self.crc.finalize()))
     }
 }

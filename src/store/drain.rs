@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use types::BucketId;
 
 use crate::errand::{Errand, Outcome};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::holder::Lease;
 use crate::seats::raise_all;
 use crate::set::ErasureSet;
@@ -23,7 +23,7 @@ const DRAIN_STEP: Duration = Duration::from_millis(2);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// What it ends with that goes on too long.
-const BUSY: Error = Error::Unavailable("writes into the bucket are still under way");
+const BUSY: Error = Error::Unavailable(Cause::BucketBusy);
 
 impl Store {
     /// Waits until no write into the bucket is under way, through whatever process: none that was

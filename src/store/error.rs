@@ -30,7 +30,7 @@ pub enum Error {
     PreconditionFailed,
     /// Too few drives answered, or a commit is still undecided. Nothing is known; ask again.
     #[error("unavailable: {0}")]
-    Unavailable(&'static str),
+    Unavailable(Cause),
     /// The object's bytes cannot be read back whole from the shards that are left.
     #[error("fewer good shards than needed")]
     Damaged,
@@ -48,6 +48,115 @@ pub enum Error {
     /// A stored name breaks the rules of names: damage.
     #[error("a stored name is damaged in bucket {0:?}")]
     Name(BucketId),
+}
+
+/// The cause of an [`Error::Unavailable`].
+///
+/// Nodes exchange causes as numeric codes and base retry decisions on them, so the messages can
+/// change between releases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Cause {
+    /// The request reached a process without the lease. It was not sequenced.
+    #[error("this node does not hold the lease on the key's slot")]
+    NotLeaseholder,
+    /// The lease was replaced before the request was sequenced.
+    #[error("the lease on the key's slot ended before the write started")]
+    LeaseLost,
+    /// A drive rejected the lease's epoch before the request was sequenced.
+    #[error("another node holds a newer lease on the key's slot")]
+    Fenced,
+    /// The lease moved after the write was sequenced. The write may still take effect.
+    #[error("the lease on the key's slot moved to another node during the write")]
+    FencedDuringCommit,
+    /// An earlier commit still holds the key lock.
+    #[error("timed out waiting for an earlier write to the key")]
+    KeyLockTimeout,
+    /// Only offline drives can show whether an interrupted write was committed (commit rule 3).
+    #[error(
+        "an interrupted write is undecidable: bring drives back, or see `sarsen admin damage list`"
+    )]
+    Undecidable,
+    /// Fewer drives responded than the read needs.
+    #[error("read quorum not reached: too few drives responded")]
+    ReadQuorum,
+    /// Fewer drives are writable than the write quorum.
+    #[error("write quorum not available: too few drives are writable")]
+    TooFewWritableDrives,
+    /// The commit reached less than a write quorum. It may still take effect.
+    #[error("write quorum not reached: too few drives committed the write")]
+    CommitQuorum,
+    /// The commit is still pending. It may still take effect.
+    #[error("timed out waiting for a write quorum")]
+    CommitTimeout,
+    /// Shards were staged on less than a write quorum.
+    #[error("write quorum not reached: too few drives stored their shards")]
+    StagingQuorum,
+    /// The operation needs every drive of the erasure set.
+    #[error("not all drives of the erasure set responded")]
+    NotAllDrivesResponded,
+    /// The operation needs every drive of the erasure set, and one is slow.
+    #[error("timed out waiting for all drives of the erasure set")]
+    DriveTimeout,
+    /// A drive failed to return a shard that it may still have.
+    #[error("failed to read a shard from a drive")]
+    ShardUnreadable,
+    /// The drives contradict each other about one write.
+    #[error("two different version records have the same sequence number")]
+    ConflictingRecords,
+    /// The recovery read used all its attempts.
+    #[error("failed to resolve the key's interrupted writes")]
+    RecoveryIncomplete,
+    /// Healing released the key lock to a client.
+    #[error("healing was interrupted for a client request on the same key")]
+    HealPreempted,
+    /// The list of damaged objects would be incomplete.
+    #[error("a node did not report its damaged objects")]
+    DamageReportMissing,
+    /// A forwarded request got no response. It may still take effect.
+    #[error("the key's leaseholder did not respond")]
+    LeaseholderUnreachable,
+    /// A forwarded request or its response could not be decoded, or had the wrong type.
+    #[error("the key's leaseholder sent an invalid response")]
+    InvalidResponse,
+    /// The bucket could not be drained.
+    #[error("writes to the bucket are still in progress")]
+    BucketBusy,
+    /// The leaseholder no longer accepts writes to the bucket.
+    #[error("the bucket is deleted or being deleted")]
+    BucketDeleted,
+    /// This node has not applied a change that the operation depends on.
+    #[error("this node's copy of the cluster state is out of date")]
+    StaleClusterState,
+    /// A leaseholder may still use the bucket's previous configuration.
+    #[error("not all leaseholders confirmed the change of the bucket")]
+    ChangeNotConfirmed,
+    /// The request names an erasure set that this node does not have.
+    #[error("no such erasure set on this node")]
+    NoSuchSet,
+    /// The request was prepared for the key's previous pool.
+    #[error("the key has moved to another pool")]
+    KeyMigrated,
+    /// A pool migration kept the operation from getting a consistent result.
+    #[error("keys are being migrated between pools")]
+    MigrationInProgress,
+    /// Migrating now would drop some of the remaining shards of a lost version.
+    #[error("a lost version moves only while all drives of its new set accept writes")]
+    MigrationNeedsAllDrives,
+    /// The node's command line lacks a pool that owns slots.
+    #[error("this node was started without a pool that is in use")]
+    PoolNotConfigured,
+    /// The process is stopping.
+    #[error("shutting down")]
+    ShuttingDown,
+    /// A buffer could not be allocated.
+    #[error("out of memory")]
+    OutOfMemory,
+    /// A data ID could not be generated.
+    #[error("the system's random number generator failed")]
+    RandomSourceFailed,
+    /// The hashing task ended without a result.
+    #[error("failed to compute the MD5 of the body")]
+    HashFailed,
 }
 
 impl From<NameError> for Error {

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 
 const SHARDS: usize = 64;
 /// How long a request waits for its turn before it hears 503.
@@ -87,8 +87,8 @@ impl Gates {
             Arc::clone(&gate.turn)
         };
         let permit = tokio::time::timeout(WAIT, turn.acquire_owned()).await;
-        let permit = permit.map_err(|_| Error::Unavailable("a write of the key is undecided"))?;
-        pass.permit = Some(permit.map_err(|_| Error::Unavailable("shutting down"))?);
+        let permit = permit.map_err(|_| Error::Unavailable(Cause::KeyLockTimeout))?;
+        pass.permit = Some(permit.map_err(|_| Error::Unavailable(Cause::ShuttingDown))?);
         Ok(Pass {
             turn: Arc::new(pass),
             _outer: None,

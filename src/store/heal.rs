@@ -24,7 +24,7 @@ use crate::commit::commit_again;
 use crate::counters::Visit;
 use crate::damage::{DamageKind, DamagedVersion};
 use crate::decide::{decide, lacks_shards};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::gates::{For, Pass};
 use crate::holder::{FENCED, Lease};
 use crate::inline::{self, Whose};
@@ -200,7 +200,7 @@ pub(crate) async fn heal_and_report(
 }
 
 /// What heal ends with that gave way before it knew how the register is.
-const WANTED: Error = Error::Unavailable("a client wants what is to be healed");
+const WANTED: Error = Error::Unavailable(Cause::HealPreempted);
 
 /// Waits for something; `None` once a client has waited long enough.
 async fn unless_wanted<T>(pass: &Pass, work: impl Future<Output = T>) -> Option<T> {
@@ -348,9 +348,9 @@ impl Patient<'_> {
                     object = self.object_name(),
                     "two holders share an epoch"
                 );
-                return Err(Error::Unavailable("two rows carry one order"));
+                return Err(Error::Unavailable(Cause::ConflictingRecords));
             }
-            Touch::Wait | Touch::Widen => return Err(Error::Unavailable("too few drives answer")),
+            Touch::Wait | Touch::Widen => return Err(Error::Unavailable(Cause::ReadQuorum)),
         };
         let told = asked.ballot.clone();
         self.leave_out_damaged(&mut asked);

@@ -10,15 +10,15 @@ use quorum::Sequencer;
 use tokio::time::Instant;
 use types::{Epoch, Order, Slot};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::gates::{For, Gates, Pass};
 
 /// What a change ends with that came to a process without the lease. It was not ordered.
-pub(crate) const NOT_MINE: Error = Error::Unavailable("no lease on the key's slot");
+pub(crate) const NOT_MINE: Error = Error::Unavailable(Cause::NotLeaseholder);
 /// What a change ends with whose lease was replaced meanwhile. It was not ordered.
-pub(crate) const GONE: Error = Error::Unavailable("the lease on the key's slot is gone");
+pub(crate) const GONE: Error = Error::Unavailable(Cause::LeaseLost);
 /// What a request ends with whose fence a drive refused. It was not ordered.
-pub(crate) const FENCED: Error = Error::Unavailable("another holder has the key's slot");
+pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
 
 /// Whether an error means that nothing was ordered, and that another process may be the one to ask.
 pub(crate) fn is_unordered(error: &Error) -> bool {

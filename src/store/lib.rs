@@ -74,7 +74,7 @@ pub use counters::{Counters, Visit};
 pub use damage::{DamageKind, DamagedVersion, Resolution};
 pub use delete::{Delete, Deleted};
 pub use digest::md5_of;
-pub use error::{Error, WriteError};
+pub use error::{Cause, Error, WriteError};
 pub use expect::{Expect, Tags};
 pub use get::Found;
 pub use heal::{Depth, Healed};

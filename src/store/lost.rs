@@ -13,7 +13,7 @@ use types::{Head, Placed};
 
 use crate::commit::{Parcel, commit_again};
 use crate::damage::{DamageKind, DamagedVersion};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::heal::{Aim, Healed, Patient};
 use crate::holder::Lease;
 use crate::mend::Mended;
@@ -202,7 +202,7 @@ impl Patient<'_> {
             register: Arc::clone(&self.whose.register),
             want: Want::Exact(same.born, same.order),
         });
-        let unread = |_| Error::Unavailable("a drive does not give its shard");
+        let unread = |_| Error::Unavailable(Cause::ShardUnreadable);
         let found = rows.await.map_err(unread)?.pop();
         Ok(found.and_then(|row| row.inline).or(Some(NO_SHARD)))
     }

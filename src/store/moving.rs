@@ -13,7 +13,7 @@ use quorum::Listing;
 use types::{BucketId, Head, Kind, ObjectKey, Order, Slot, Timestamp, VersionId};
 
 use crate::decide::{Decided, UNDECIDABLE, Voices, decide_presuming};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::gates::{For, Pass};
 use crate::holder::NOT_MINE;
 use crate::list::{Current, Finder};
@@ -24,7 +24,7 @@ use crate::scan::SetScan;
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-const NO_SET: Error = Error::Unavailable("no such set");
+const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
 
 /// The right to change a key here and now, in a set that its slot does not leave.
 pub(crate) struct Stay {

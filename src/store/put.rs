@@ -23,7 +23,7 @@ use crate::commit::Parcel;
 use crate::data_ids::DataIds;
 use crate::decide::{Voices, decide_presuming};
 use crate::digest::{Digests, md5_of};
-use crate::error::{Error, WriteError};
+use crate::error::{Cause, Error, WriteError};
 use crate::expect::Expect;
 use crate::gates::Pass;
 use crate::holder::{GONE, Lease};
@@ -575,6 +575,6 @@ fn done<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
 fn refusal(full: &AtomicBool) -> Error {
     match full.load(Ordering::Relaxed) {
         true => Error::Full,
-        false => Error::Unavailable("too few drives took the bytes"),
+        false => Error::Unavailable(Cause::StagingQuorum),
     }
 }

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use quorum::{Listing, Rule, left_out};
 use tokio::time::timeout;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::list::View;
 use crate::set::{ErasureSet, HEDGE_AFTER};
 
@@ -56,7 +56,7 @@ type Ask = (usize, usize);
 /// A list that needs more pages than it thought asks for longer ones, up to so many rows.
 const GROWN_ROWS_MAX: usize = 1_000;
 
-const TOO_FEW: Error = Error::Unavailable("too few drives answer");
+const TOO_FEW: Error = Error::Unavailable(Cause::ReadQuorum);
 
 /// The merged scan of one set.
 pub(crate) struct SetScan {

@@ -20,7 +20,7 @@ use crate::buffers::BufferPool;
 use crate::commit::Collector;
 use crate::counters::Counters;
 use crate::data_ids::DataIds;
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::fragile::Fragile;
 use crate::hints::Hints;
 use crate::holder::{FENCED, Holder, Lease};
@@ -241,7 +241,7 @@ impl ErasureSet {
         if kind == Kind::Object && self.drives.iter().any(full) {
             Error::Full
         } else {
-            Error::Unavailable("too few drives take writes")
+            Error::Unavailable(Cause::TooFewWritableDrives)
         }
     }
 
@@ -351,7 +351,7 @@ impl ErasureSet {
                     }
                     running.extend(waiting.by_ref().take(1).map(ask_one));
                 }
-                None => return Err(Error::Unavailable("too few drives answer")),
+                None => return Err(Error::Unavailable(Cause::ReadQuorum)),
             }
             if let Some(decided) = decide(&asked) {
                 self.laggards.note(hedged.and(asked.ballot.pending()));

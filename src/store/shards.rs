@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use quorum::{Places, Rule, Shard, left_out};
 use types::{DataId, Geometry, Slot};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::set::{ErasureSet, HEDGE_AFTER};
 
 /// The shards of one run of bytes: where they are and how they are checked.
@@ -283,7 +283,7 @@ pub(crate) fn state_of(error: &drive::Error) -> Shard {
 /// known to be lost.
 pub(crate) fn too_few(unknown: bool) -> Error {
     if unknown {
-        Error::Unavailable("too few drives answer")
+        Error::Unavailable(Cause::ReadQuorum)
     } else {
         Error::Damaged
     }

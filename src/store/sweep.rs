@@ -12,7 +12,7 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::sleep;
 use types::{DataId, Order, Placed, Slot};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::gates::Pass;
 use crate::heal::Depth;
 use crate::list::Current;
@@ -30,7 +30,7 @@ const LOOKS_MAX: usize = 20;
 const LOOK_AFTER: Duration = Duration::from_millis(100);
 
 /// The error of a sweep that must wait for an offline drive.
-pub(crate) const NOT_ALL_RESPOND: Error = Error::Unavailable("not all drives answer");
+pub(crate) const NOT_ALL_RESPOND: Error = Error::Unavailable(Cause::NotAllDrivesResponded);
 
 /// The files of parts that the object lists, which must stay.
 #[derive(Debug, Clone, Copy)]

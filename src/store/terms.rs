@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drive::{Register, Space};
 use types::{BucketId, Epoch};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::holder::Lease;
 use crate::place::Spot;
 use crate::put::Versioning;
@@ -15,7 +15,7 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 
 /// What a change ends with whose bucket went meanwhile.
-const CLOSED: Error = Error::Unavailable("the bucket is deleted, or about to be");
+const CLOSED: Error = Error::Unavailable(Cause::BucketDeleted);
 
 /// Knows buckets as they are now.
 pub trait Terms: Send + Sync + 'static {

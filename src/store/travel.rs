@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use types::{BucketId, Order, Slot};
 
 use crate::errand::{Errand, Outcome, Work};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::heal::{Aim, heal, heal_and_report};
 use crate::holder::{NOT_MINE, is_unordered};
 use crate::holders::Sent;
@@ -28,11 +28,11 @@ const HOLDER_WAIT: Duration = Duration::from_secs(5);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// An answer to another question.
-pub(crate) const ODD: Error = Error::Unavailable("the key's holder does not make sense");
+pub(crate) const ODD: Error = Error::Unavailable(Cause::InvalidResponse);
 /// What a write ends with whose bytes are on drives of a pool in which its key is not, or no more.
-const ELSEWHERE: Error = Error::Unavailable("the key is in another pool by now");
+const ELSEWHERE: Error = Error::Unavailable(Cause::KeyMigrated);
 /// What was asked may have been done.
-const UNHEARD: Error = Error::Unavailable("the key's holder did not answer");
+const UNHEARD: Error = Error::Unavailable(Cause::LeaseholderUnreachable);
 
 /// What an errand comes back with.
 type Answer = Result<Outcome, Error>;

@@ -13,7 +13,7 @@ use placement::Location;
 use tokio::time::timeout;
 use types::Slot;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::holder::FENCED;
 use crate::seats::{RAISED_MAX, raise};
 use crate::set::{Asked, ErasureSet};
@@ -23,8 +23,8 @@ use crate::store::Store;
 const LOOKS_MAX: usize = 20;
 /// How long a list waits for a ledger that may have no majority.
 const LEDGER_WAIT: Duration = Duration::from_millis(500);
-const MOVES: Error = Error::Unavailable("keys move between pools");
-const LEFT_OUT: Error = Error::Unavailable("this node was started without a pool that is in use");
+const MOVES: Error = Error::Unavailable(Cause::MigrationInProgress);
+const LEFT_OUT: Error = Error::Unavailable(Cause::PoolNotConfigured);
 
 /// Fails with [`FENCED`] if a read quorum knows of a newer grant.
 async fn confirm(set: &Arc<ErasureSet>, fence: Fence) -> Result<(), Error> {

@@ -11,7 +11,7 @@ use types::{
     VersionId, WriteSet,
 };
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::expect::{Expect, Tags};
 use crate::heal::Depth;
 use crate::properties::Properties;
@@ -171,31 +171,6 @@ through! {
     WriteSet: |set: &WriteSet| set.to_bytes(), |set| WriteSet::from_bytes(set).ok_or(Malformed);
 }
 
-/// Texts that come back as they were; those of [`is_unordered`](crate::holder::is_unordered) must.
-const KNOWN: [&str; 9] = [
-    crate::decide::UNDECIDABLE_TEXT,
-    "no lease on the key's slot",
-    "the lease on the key's slot is gone",
-    "another holder has the key's slot",
-    "another holder took the key's slot during the write",
-    "a write of the key is undecided",
-    "too few drives answer",
-    "too few drives take writes",
-    "too few drives took the write",
-];
-
-impl Wire for &'static str {
-    fn put(&self, out: &mut Vec<u8>) {
-        Bytes::from_static(self.as_bytes()).put(out);
-    }
-
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
-        let text = String::take(from)?;
-        let known = KNOWN.into_iter().find(|known| *known == text);
-        Ok(known.unwrap_or("the key's holder could not do it"))
-    }
-}
-
 impl<const LEN: usize> Wire for [u8; LEN] {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self);
@@ -285,6 +260,41 @@ variants!(Tags { Any = 1, OneOf(tags) = 2 });
 variants!(Expect { Anything = 1, Match(tags) = 2, NoneMatch(tags) = 3 });
 variants!(Depth { Rows = 1, Shards = 2 });
 variants!(Want { Latest = 1, Born(order) = 2, Null = 3, All = 4, Exact(born, order) = 5 });
+variants!(Cause {
+    NotLeaseholder = 1,
+    LeaseLost = 2,
+    Fenced = 3,
+    FencedDuringCommit = 4,
+    KeyLockTimeout = 5,
+    Undecidable = 6,
+    ReadQuorum = 7,
+    TooFewWritableDrives = 8,
+    CommitQuorum = 9,
+    CommitTimeout = 10,
+    StagingQuorum = 11,
+    NotAllDrivesResponded = 12,
+    DriveTimeout = 13,
+    ShardUnreadable = 14,
+    ConflictingRecords = 15,
+    RecoveryIncomplete = 16,
+    HealPreempted = 17,
+    DamageReportMissing = 18,
+    LeaseholderUnreachable = 19,
+    InvalidResponse = 20,
+    BucketBusy = 21,
+    BucketDeleted = 22,
+    StaleClusterState = 23,
+    ChangeNotConfirmed = 24,
+    NoSuchSet = 25,
+    KeyMigrated = 26,
+    MigrationInProgress = 27,
+    MigrationNeedsAllDrives = 28,
+    PoolNotConfigured = 29,
+    ShuttingDown = 30,
+    OutOfMemory = 31,
+    RandomSourceFailed = 32,
+    HashFailed = 33,
+});
 variants!(Error {
     NoSuchKey = 1,
     DeleteMarker { version, modified } = 2,

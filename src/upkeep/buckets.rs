@@ -74,17 +74,13 @@ pub fn brief_holders<'a>(
         }
         // Each catches up and shuts out those before it. No bucket has this id, so no write is waited for.
         let drained = drain(store, BucketId::from_u64(0)).await;
-        drained.map_err(|_| {
-            store::Error::Unavailable("some holders of keys may not have heard of a change")
-        })
+        drained.map_err(|_| store::Error::Unavailable(store::Cause::ChangeNotConfirmed))
     })
 }
 
 async fn drain(store: &Store, bucket: BucketId) -> Result<(), store::Error> {
     if !store.catch_up().await {
-        return Err(store::Error::Unavailable(
-            "this node lags behind the ledger",
-        ));
+        return Err(store::Error::Unavailable(store::Cause::StaleClusterState));
     }
     store.drain(bucket).await
 }

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use types::{Epoch, Geometry, Kind, ObjectKey, Slot};
 
 use super::*;
+use crate::error::Cause;
 use crate::expect::Tags;
 use crate::holder::{FENCED, GONE, NOT_MINE, is_unordered};
 use crate::properties::ChecksumKind;
@@ -211,7 +212,7 @@ fn answers() -> impl Strategy<Value = Answer> {
         any::<u16>().prop_map(Error::InvalidPart),
         Just(Error::BodyLength { got: 1, want: 2 }),
         Just(Error::Name(BucketId::from_u64(3))),
-        Just(Error::Unavailable("too few drives answer")),
+        Just(Error::Unavailable(Cause::ReadQuorum)),
     ];
     prop_oneof![outcome.prop_map(Ok), error.prop_map(Err)]
 }
@@ -272,7 +273,15 @@ fn that_nothing_was_ordered_is_understood_wherever_it_is_said() {
         let told: Answer = unpack(pack(&Answer::Err(error.clone()))).unwrap();
         assert!(is_unordered(&error) && told == Err(error));
     }
-    let told: Answer =
-        unpack(pack(&Answer::Err(Error::Unavailable("of a later release")))).unwrap();
-    assert!(matches!(told, Err(error @ Error::Unavailable(_)) if !is_unordered(&error)));
+}
+
+/// Only codes 1 to 3 allow a retry. A code of a later release must not.
+#[test]
+fn retry_decision_depends_on_the_numeric_code() {
+    for code in 0..=u8::MAX {
+        let decoded = unpack::<Answer>(vec![1, 0, 7, code].into());
+        let error = decoded.unwrap_or(Err(crate::travel::ODD)).unwrap_err();
+        assert!(matches!(error, Error::Unavailable(_)), "{code}");
+        assert_eq!(is_unordered(&error), (1..=3).contains(&code), "{code}");
+    }
 }

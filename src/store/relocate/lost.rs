@@ -14,7 +14,7 @@ use types::{Head, Order, Placed, WriteSet};
 use super::{Arrival, Copies, predecessor};
 use crate::commit::{Parcel, commit_again};
 use crate::damage::DamageKind;
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::heal::Depth;
 use crate::holder::{Lease, NOT_MINE};
 use crate::lost::header_only;
@@ -27,8 +27,7 @@ use crate::set::ErasureSet;
 /// may be temporary.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-const DESTINATION_DEGRADED: Error =
-    Error::Unavailable("a lost version moves only while all drives of its new set accept writes");
+const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::MigrationNeedsAllDrives);
 
 /// What accompanies the copy of a lost version.
 pub(super) struct LostCopy {

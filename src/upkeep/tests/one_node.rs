@@ -117,7 +117,7 @@ async fn a_node_that_lags_behind_the_ledger_deletes_no_bucket() {
     let bucket = ledger.view().buckets.get("abc").unwrap().id();
     let now = Timestamp::from_millis(1);
     let deleted = delete_bucket(&ledger, &store, "abc", bucket, now).await;
-    let lags = store::Error::Unavailable("this node lags behind the ledger");
+    let lags = store::Error::Unavailable(store::Cause::StaleClusterState);
     assert!(
         matches!(&deleted, Err(DeleteBucketError::Store(error)) if *error == lags),
         "{deleted:?}"

@@ -243,7 +243,7 @@ async fn an_upload_open_under_an_older_grant_is_not_completed_under_a_newer_one(
     let told = complete(&case.store, "k", id, named).await;
     // Some drives are looked at after it was given up: that its parts are gone is true as well.
     let gone = |error| match error {
-        Error::InvalidPart(1) => Error::Unavailable("given up"),
+        Error::InvalidPart(1) => Error::Unavailable(store::Cause::LeaseholderUnreachable),
         error => error,
     };
     case.other_stands(told.map_err(gone)).await;

@@ -25,7 +25,7 @@ use crate::world::World;
 
 /// Longer than the store's own deadlines, so that a failure reports the store's error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const NO_RESPONSE: Error = Error::Unavailable("the client received no response");
+const NO_RESPONSE: Error = Error::Unavailable(store::Cause::LeaseholderUnreachable);
 /// The most reads that race with the writers.
 const CONCURRENT_READS_MAX: usize = 20;
 
