@@ -85,11 +85,20 @@ fn replay_yields_the_recorded_outcomes_and_the_state_of_the_snapshot() {
 
 #[tokio::test]
 async fn sealed_records_with_a_single_record_snapshot_open() {
-    let write = |(key, value): (String, String)| MetaWrite {
+    assert_drive_yields_image(drive_records()).await;
+}
+
+fn drive_records() -> BTreeMap<String, Vec<u8>> {
+    let encoded: BTreeMap<String, String> = parse(DRIVE);
+    let decode = |(key, value): (String, String)| (key, STANDARD.decode(value).unwrap());
+    encoded.into_iter().map(decode).collect()
+}
+
+async fn assert_drive_yields_image(records: BTreeMap<String, Vec<u8>>) {
+    let write = |(key, value): (String, Vec<u8>)| MetaWrite {
         key: key.into(),
-        value: Some(STANDARD.decode(value).unwrap().into()),
+        value: Some(value.into()),
     };
-    let records: BTreeMap<String, String> = parse(DRIVE);
     let drive: Arc<dyn Drive> = Arc::new(Twin::at(0, 0));
     let writes = records.into_iter().map(write).collect();
     drive.meta_write(writes).await.unwrap();
@@ -105,4 +114,41 @@ fn backup_opens() {
     image.state.leases.clear();
     let opened = Backup::read(BACKUP).unwrap().open(&secret()).unwrap();
     assert_eq!(opened, (image.index(), image.state));
+}
+
+#[test]
+fn later_commands_replay_on_the_first_image() {
+    let entries = include_str!("golden/format-2/entries.jsonl");
+    let outcomes = include_str!("golden/format-2/outcomes.jsonl");
+    let expected = include_str!("golden/format-2/image.json");
+    let mut image: Image = parse(IMAGE);
+    assert_eq!(entries.lines().count(), outcomes.lines().count());
+    for (line, outcome) in entries.lines().zip(outcomes.lines()) {
+        let entry: Entry<TypeConfig> = parse(line);
+        assert_preserves(&entry, line);
+        assert_eq!(image.apply(&entry), parse::<Applied>(outcome));
+    }
+    assert_preserves(&image, expected);
+    assert_eq!(image.state, parse::<Image>(expected).state);
+}
+
+/// Real chunks are too large for a golden file, so this spells out their keys and manifest.
+#[tokio::test]
+async fn chunked_snapshot_opens() {
+    let cipher = crate::seal::Sealer::new(&secret());
+    let mut records = drive_records();
+    let name = "raft/snapshot";
+    let (sequence, snapshot) = cipher.open(name.as_bytes(), &records[name]).unwrap();
+    let (first, second) = snapshot.split_at(snapshot.len() / 2);
+    let [a, b] = [first, second].map(blake3::hash);
+    let manifest = format!("chunks 1\n{{\"id\":171,\"hashes\":[\"{a}\",\"{b}\"]}}");
+    for (key, sequence, value) in [
+        ("snapshot/chunk/00000000000000ab/00000000", 0, first),
+        ("snapshot/chunk/00000000000000ab/00000001", 0, second),
+        (name, sequence, manifest.as_bytes()),
+    ] {
+        let encrypted = cipher.seal(key.as_bytes(), sequence, value).unwrap();
+        records.insert(key.to_owned(), encrypted);
+    }
+    assert_drive_yields_image(records).await;
 }
