@@ -1,0 +1,174 @@
+"""Drives written by earlier builds must keep opening, with all their contents.
+
+Never regenerate an archive in `fixtures/drives`. After a format change, add one:
+
+    cd cluster-tests && PYTHONPATH=. ../.venv/bin/python tests/drives/test_stored_formats.py NAME
+"""
+
+import json
+import subprocess
+import sys
+import tarfile
+
+import pytest
+
+from harness import FIXTURES, KIB, MIB, SECRET, Server, body, equal, refused
+from harness.cli import ALIAS, client
+from harness.encryption import KEY, connect, customer
+from harness.healing import PUBLIC, census, empty, healed
+from harness.iam import admin, policy, statement
+from harness.tls import TlsServer, certify
+
+ARCHIVES = FIXTURES / "drives"
+VARIABLES = {**PUBLIC, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
+MODES = {
+    "plain": {},
+    "sse-s3": {"ServerSideEncryption": "AES256"},
+    "sse-kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "tenant-key"},
+    "sse-c": customer(KEY),
+}
+ATTRIBUTES = {"ContentType": "text/x-fixture", "Metadata": {"origin": "fixture"}, "Tagging": "team=storage"}
+TAGS = [{"Key": "team", "Value": "storage"}]
+SMALL = body(1, KIB)
+# Shard files. Only one is encrypted, because ciphertext does not compress in the archive.
+LARGE = {"plain": SMALL * (MIB // KIB + 1), "sse-s3": SMALL * 129}
+
+
+def create_servers():
+    """Returns an HTTP server and an HTTPS server, which SSE-C needs, for the same drives."""
+    server, secure = Server(variables=VARIABLES), TlsServer(drives=0, variables=VARIABLES)
+    certify(secure.home / "certs", "fixture")
+    secure.flags, secure.named = ["--certs-dir", str(secure.home / "certs")], server.named
+    return server, secure
+
+
+def customer_key(key):
+    return MODES["sse-c"] if key.startswith("sse-c/") else {}
+
+
+def write_cluster_state(server):
+    root, s3, mc = admin(server), server.client(), client(server)
+    for bucket in ("objects", "versions"):
+        s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    public = statement("Allow", ["s3:GetObject"], "objects/plain/*", Principal="*")
+    s3.put_bucket_policy(Bucket="objects", Policy=json.dumps(policy(public)))
+    root.policy_add("read-objects", policy=policy(statement("Allow", ["s3:GetObject"], "objects/*")))
+    for user in ("alice", "disabled"):
+        root.user_add(user, SECRET)
+    mc("admin", "group", "add", ALIAS, "readers", "alice", "disabled")
+    root.policy_set("read-objects", group="readers")
+    mc("admin", "kms", "key", "create", ALIAS, "tenant-key")
+    s3.put_bucket_tagging(Bucket="objects", Tagging={"TagSet": TAGS})
+    root.user_disable("disabled")
+    narrow = policy(statement("Allow", ["s3:GetObject"], "objects/sse-s3/*"))
+    admin(server, "alice", SECRET).add_service_account(access_key="alice-service", secret_key=SECRET, policy=narrow)
+
+
+def verify_cluster_state(server):
+    def read(user, key):
+        return server.client(user=user, secret=SECRET).get_object(Bucket="objects", Key=key)["Body"].read()
+
+    equal((read("alice", "sse-kms/inline"), read("alice-service", "sse-s3/inline")), (SMALL, SMALL))
+    refused("AccessDenied", read, "alice-service", "sse-kms/inline")
+    refused("InvalidAccessKeyId", read, "disabled", "sse-s3/inline")
+    refused("AccessDenied", server.client(user="alice", secret=SECRET).put_object, Bucket="objects", Key="new")
+    equal([server.plain("GET", f"/objects/{mode}/inline")[0] for mode in ("plain", "sse-s3")], [200, 403])
+    equal(server.client().get_bucket_tagging(Bucket="objects")["TagSet"], TAGS)
+    equal(server.client().get_bucket_versioning(Bucket="versions")["Status"], "Enabled")
+
+
+def start_upload(s3, mode, name):
+    """Uploads one part, and returns the arguments that complete the upload."""
+    upload = {"Bucket": "objects", "Key": f"{mode}/{name}"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, **MODES[mode], **ATTRIBUTES)["UploadId"]
+    etag = s3.upload_part(**upload, PartNumber=1, Body=SMALL, **customer_key(upload["Key"]))["ETag"]
+    return {**upload, "MultipartUpload": {"Parts": [{"PartNumber": 1, "ETag": etag}]}}
+
+
+def complete_upload(s3, upload):
+    s3.complete_multipart_upload(**upload, **customer_key(upload["Key"]))
+
+
+def write_objects(s3):
+    for mode, encryption in MODES.items():
+        s3.put_object(Bucket="objects", Key=f"{mode}/inline", Body=SMALL, **encryption, **ATTRIBUTES)
+        complete_upload(s3, start_upload(s3, mode, "multipart"))
+    for mode, content in LARGE.items():
+        s3.put_object(Bucket="objects", Key=f"{mode}/large", Body=content, **MODES[mode], **ATTRIBUTES)
+    s3.put_object(Bucket="objects", Key="deleted", Body=SMALL)
+    s3.delete_object(Bucket="objects", Key="deleted")
+    for number in range(3):
+        s3.put_object(Bucket="versions", Key="key", Body=body(number, 100))
+    s3.delete_object(Bucket="versions", Key="key")
+
+
+def verify_objects(s3):
+    contents = {(mode, name): SMALL for mode in MODES for name in ("inline", "multipart", "open")}
+    for (mode, name), content in (contents | {(mode, "large"): LARGE[mode] for mode in LARGE}).items():
+        key = f"{mode}/{name}"
+        response = s3.get_object(Bucket="objects", Key=key, **customer_key(key))
+        equal(response["Body"].read(), content, key)
+        equal(response.get("ServerSideEncryption"), MODES[mode].get("ServerSideEncryption"), key)
+        equal((response["ContentType"], response["Metadata"]), ("text/x-fixture", {"origin": "fixture"}), key)
+        equal(s3.get_object_tagging(Bucket="objects", Key=key)["TagSet"], TAGS, key)
+    refused("NoSuchKey", s3.get_object, Bucket="versions", Key="key")
+    versions = [version["VersionId"] for version in s3.list_object_versions(Bucket="versions")["Versions"]]
+    stored = [s3.get_object(Bucket="versions", Key="key", VersionId=version)["Body"].read() for version in versions]
+    equal(stored, [body(number, 100) for number in (2, 1, 0)], "versions")
+
+
+def list_versions(s3):
+    pages = [s3.list_object_versions(Bucket=bucket) for bucket in ("objects", "versions")]
+    entries = [entry for page in pages for kind in ("Versions", "DeleteMarkers") for entry in page.get(kind, [])]
+    fields = ("Key", "VersionId", "IsLatest", "LastModified", "ETag", "Size")
+    return [[str(entry.get(field)) for field in fields] for entry in entries]
+
+
+def write_archive(name):
+    archive = ARCHIVES / f"{name}.tar.xz"
+    assert not archive.exists(), f"{archive} exists and must not change"
+    server, secure = create_servers()
+    with server:
+        write_cluster_state(server)
+        server.stop()
+        with secure:
+            write_objects(connect(secure))
+            # A clean stop flushes the index. The kill at the end leaves the open uploads in the log.
+            secure.stop()
+            s3 = connect(secure.start())
+            expected = {"uploads": [start_upload(s3, mode, "open") for mode in MODES], "versions": list_versions(s3)}
+        (server.home / "expected.json").write_text(json.dumps(expected))
+        names = ["expected.json", *(drive.name for drive in server.drives)]
+        subprocess.run(
+            ["find", *server.drives, "-type", "f", "-size", "+1M", "-exec", "fallocate", "-d", "{}", ";"], check=True
+        )
+        subprocess.run(["tar", "--sparse", "-cJf", archive, "-C", server.home, *names], check=True)
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("name", ["2026-12-31"])
+def test_drives_of_an_earlier_build_are_readable_and_healable(name):
+    server, secure = create_servers()
+    with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
+        archive.extractall(server.home)
+    expected = json.loads((server.home / "expected.json").read_text())
+    with server:
+        verify_cluster_state(server)
+        server.stop()
+        with secure:
+            s3 = connect(secure)
+            equal(list_versions(s3), expected["versions"], "listings")
+            for upload in expected["uploads"]:
+                complete_upload(s3, upload)
+            verify_objects(s3)
+            secure.stop()
+            empty(server.drives[0])
+            healed(secure.start())
+            verify_objects(connect(secure))
+            secure.stop()
+        census(server)
+
+
+if __name__ == "__main__":
+    write_archive(sys.argv[1])
