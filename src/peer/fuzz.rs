@@ -6,6 +6,7 @@ use prost::Message;
 
 use crate::bulk::Came;
 use crate::fault::{self, Words};
+pub use crate::join::fuzz::join_exchange;
 use crate::wire::answer::Answer;
 use crate::wire::question::Question;
 use crate::wire::stage_request::Step;

@@ -3,6 +3,8 @@
 //! Certificates are not verified. Instead, both sides prove that they have the same [`JoinKey`], by
 //! a password-authenticated key exchange that is bound to the TLS connection.
 
+#[cfg(feature = "fuzz")]
+pub(crate) mod fuzz;
 mod handshake;
 
 use std::future::Future;

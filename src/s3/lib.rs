@@ -14,6 +14,8 @@ mod decrypt;
 mod door;
 mod error;
 mod form;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod late;
 mod list;
 mod multipart;

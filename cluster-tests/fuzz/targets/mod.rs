@@ -54,6 +54,7 @@ pub(crate) const ALL: &[Target] = &[
     Target::new("xml", s3::xml),
     Target::new("post_form", s3::post_form),
     Target::new("post_policy", s3::post_policy),
+    Target::new("upload_id", ::s3::fuzz::upload_id),
     // The admin API and STS.
     Target::new("admin_request", admin::fuzz::admin_request),
     Target::new("admin_encryption", credentials::admin_encryption),
@@ -69,6 +70,7 @@ pub(crate) const ALL: &[Target] = &[
     Target::new("oidc_token", admin::fuzz::oidc_token),
     Target::new("ldap_name", credentials::ldap_name),
     // Other nodes.
+    Target::new("join_exchange", peer::fuzz::join_exchange),
     Target::new("rpc_message", peer::fuzz::rpc_message),
     Target::new("rpc_stream", peer::fuzz::rpc_stream),
     Target::new("forwarded_request", store::fuzz::forwarded_request),
