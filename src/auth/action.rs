@@ -24,49 +24,49 @@ macro_rules! actions {
 
 /// Some of all actions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Actions([u64; 4]);
+pub(crate) struct ActionSet([u64; 4]);
 
 const _: () = assert!(Action::ALL.len() <= 256, "there is a bit for each");
 
-impl Actions {
-    pub(crate) fn has(self, action: Action) -> bool {
-        let [word, bit] = Self::place(action);
+impl ActionSet {
+    pub(crate) fn contains(self, action: Action) -> bool {
+        let [word, bit] = Self::bit_position(action);
         self.0.get(word).is_some_and(|word| word >> bit & 1 == 1)
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = Action> {
         let all = Action::ALL.iter().copied();
-        all.filter(move |action| self.has(*action))
+        all.filter(move |action| self.contains(*action))
     }
 
-    fn place(action: Action) -> [usize; 2] {
-        let at = action as usize;
-        [at / 64, at % 64]
+    fn bit_position(action: Action) -> [usize; 2] {
+        let index = action as usize;
+        [index / 64, index % 64]
     }
 }
 
-impl FromIterator<Action> for Actions {
+impl FromIterator<Action> for ActionSet {
     fn from_iter<I: IntoIterator<Item = Action>>(actions: I) -> Self {
-        let mut some = Self::default();
-        for [word, bit] in actions.into_iter().map(Self::place) {
-            if let Some(word) = some.0.get_mut(word) {
+        let mut set = Self::default();
+        for [word, bit] in actions.into_iter().map(Self::bit_position) {
+            if let Some(word) = set.0.get_mut(word) {
                 *word |= 1 << bit;
             }
         }
-        some
+        set
     }
 }
 
 impl Action {
     /// Whether it is one of S3, and so done to a resource.
-    pub fn is_of_s3(self) -> bool {
+    pub fn is_s3(self) -> bool {
         self.as_str().starts_with("s3:")
     }
 
     /// Whether it is done to objects, not to their bucket.
     pub fn is_on_object(self) -> bool {
         let name = self.as_str();
-        self.is_of_s3()
+        self.is_s3()
             && !name.contains("Bucket")
             && (name.contains("Object") || name.contains("Multipart"))
     }
@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn actions_have_the_names_of_policies() {
+    fn action_names_are_prefixed_and_distinct() {
         assert_eq!(Action::GetObject.as_str(), "s3:GetObject");
         assert_eq!(Action::CreateUser.as_str(), "admin:CreateUser");
         let mut names: Vec<&str> = Action::ALL.iter().map(|a| a.as_str()).collect();

@@ -5,7 +5,7 @@
 pub enum Error {
     /// `InvalidArgument`: two credentials, in whatever places.
     #[error("only one authentication mechanism is allowed")]
-    SeveralCredentials,
+    MultipleCredentials,
     /// `InvalidRequest`: something unheard of, or signature version 2 where it is not taken.
     #[error("the authorization mechanism is not supported, use AWS4-HMAC-SHA256")]
     UnsupportedMechanism,

@@ -22,8 +22,8 @@ impl AccessKey {
     }
 
     /// A new one, in capitals and digits as those of AWS are.
-    pub fn of_random(random: &[u8; 20]) -> Self {
-        Self(spell(random, b'A'))
+    pub fn from_random(random: &[u8; 20]) -> Self {
+        Self(to_base32_chars(random, b'A'))
     }
 
     /// The key as text.
@@ -55,8 +55,8 @@ impl SecretKey {
     }
 
     /// A new one of 200 bits, in letters and digits alone: a command line takes a word that begins with a hyphen for a flag.
-    pub fn of_random(random: &[u8; 40]) -> Self {
-        Self::new(spell(random, b'a'))
+    pub fn from_random(random: &[u8; 40]) -> Self {
+        Self::new(to_base32_chars(random, b'a'))
     }
 
     /// The secret itself: to seal it, or to print it the one time it is made.
@@ -80,7 +80,7 @@ impl fmt::Debug for SecretKey {
 }
 
 /// Five bits of each byte, in the alphabet of base32 (RFC 4648, 6) with letters from `first` on.
-fn spell(random: &[u8], first: u8) -> String {
+fn to_base32_chars(random: &[u8], first: u8) -> String {
     let letter = |byte: &u8| match byte % 32 {
         value @ ..26 => first + value,
         value => b'2' + value - 26,
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn access_keys_that_would_break_a_header_are_refused() {
+    fn rejects_access_keys_that_would_break_a_header() {
         for bad in ["", "a,b", "a=b", "a b", "ü", "a\n", &"a".repeat(129)] {
             assert_eq!(AccessKey::parse(bad), None, "{bad:?}");
         }
@@ -108,9 +108,9 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_made_have_letters_and_digits_alone_each_as_likely() {
-        let secret = |byte| SecretKey::of_random(&[byte; 40]).reveal().to_owned();
-        let name = |byte| AccessKey::of_random(&[byte; 20]).to_string();
+    fn generated_keys_are_alphanumeric_and_unbiased() {
+        let secret = |byte| SecretKey::from_random(&[byte; 40]).reveal().to_owned();
+        let name = |byte| AccessKey::from_random(&[byte; 20]).to_string();
         let letters = "abcdefghijklmnopqrstuvwxyz234567".repeat(8);
         let each = |len| {
             letters

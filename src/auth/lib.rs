@@ -11,28 +11,33 @@
 //! wiped when they are dropped.
 
 mod action;
+mod encrypted_payload;
 mod error;
 mod key;
+mod metrics_token;
 mod permit;
 mod policy;
-mod scraper;
-mod sealed;
 mod session;
 mod sigv2;
 mod sigv4;
 
 pub use action::Action;
+pub use encrypted_payload::{
+    Salt, decrypt_payload, decrypt_with_one_time_key, encrypt_payload, encrypt_with_one_time_key,
+};
 pub use error::Error;
 pub use key::{AccessKey, SecretKey};
-pub use permit::{Denied, Identity, Owner, Permit, Resource, Say, authorize, authorize_own};
-pub use policy::{
-    BUILT_IN, CLAIMS, Context, Effect, Malformed, Network, Policy, built_in, is_like,
+pub use metrics_token::verify_metrics_token;
+pub use permit::{
+    Denied, Identity, Owner, Permit, PolicySet, Resource, authorize, authorize_self_service,
 };
-pub use scraper::verify_scraper;
-pub use sealed::{Salt, open_document, open_once, seal_document, seal_once};
+pub use policy::{
+    BUILT_IN, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Network, Policy, built_in,
+    wildcard_match,
+};
 pub use session::{Session, SessionKey};
 pub use sigv2::ClaimV2;
 pub use sigv4::{
-    ChunkSigner, Claim, Endpoint, FormClaim, PayloadHash, RequestView, Scope, SignedClaim, Signer,
-    SigningKey, Verified, decoded, encoded,
+    ChunkSigner, Claim, ClaimV4, Endpoint, FormClaim, PayloadHash, RequestView, Scope, Signer,
+    SigningKey, Verified, url_decode, url_encode,
 };

@@ -8,7 +8,7 @@ use types::{BucketName, ObjectKey};
 
 use crate::action::Action;
 use crate::key::AccessKey;
-use crate::policy::{Context, Effect, Policy, Question, decide};
+use crate::policy::{AccessRequest, ConditionValues, Effect, Policy, evaluate_all};
 use crate::session::Session;
 use crate::sigv4::Verified;
 
@@ -18,9 +18,9 @@ pub enum Identity {
     /// Nobody has signed.
     Anonymous,
     /// A user of this name, who may do what policies allow.
-    User(ProvenKey, String),
+    User(VerifiedKey, String),
     /// The holder of the root credential, who may do everything.
-    Root(ProvenKey),
+    Root(VerifiedKey),
 }
 
 /// Whose an access key is: their own, one that they made for a program, or that of a session.
@@ -31,21 +31,22 @@ pub enum Owner {
     /// That of the user of this name.
     User(String),
     /// That of a guest, whom another service knows: by a name that no user can have, and with policies of these names.
-    Guest(String, BTreeSet<String>),
+    #[serde(rename = "Guest")]
+    Federated(String, BTreeSet<String>),
 }
 
 /// Proof that a request was signed with the secret of this access key, which may be that of a session. Only
 /// [`Identity::of`] makes one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProvenKey(AccessKey, Option<Arc<Session>>);
+pub struct VerifiedKey(AccessKey, Option<Arc<Session>>);
 
 impl Identity {
     /// The identity behind a signature that holds, by whose its key is at this moment.
-    pub fn of(verified: &Verified, owner: Owner, session: Option<Session>) -> Self {
-        let proven = ProvenKey(verified.access_key().clone(), session.map(Arc::new));
+    pub fn from_verified(verified: &Verified, owner: Owner, session: Option<Session>) -> Self {
+        let key = VerifiedKey(verified.access_key().clone(), session.map(Arc::new));
         match owner {
-            Owner::Root => Self::Root(proven),
-            Owner::User(name) | Owner::Guest(name, _) => Self::User(proven, name),
+            Owner::Root => Self::Root(key),
+            Owner::User(name) | Owner::Federated(name, _) => Self::User(key, name),
         }
     }
 
@@ -53,7 +54,7 @@ impl Identity {
     pub fn access_key(&self) -> Option<&AccessKey> {
         match self {
             Self::Anonymous => None,
-            Self::User(ProvenKey(key, _), _) | Self::Root(ProvenKey(key, _)) => Some(key),
+            Self::User(VerifiedKey(key, _), _) | Self::Root(VerifiedKey(key, _)) => Some(key),
         }
     }
 
@@ -61,7 +62,7 @@ impl Identity {
     pub fn session(&self) -> Option<&Session> {
         match self {
             Self::Anonymous => None,
-            Self::User(ProvenKey(_, session), _) | Self::Root(ProvenKey(_, session)) => {
+            Self::User(VerifiedKey(_, session), _) | Self::Root(VerifiedKey(_, session)) => {
                 session.as_deref()
             }
         }
@@ -131,7 +132,7 @@ pub struct Denied;
 
 /// What the policy of a bucket gives to nobody, be it as wide as `s3:*` (S3 API Reference, "PutBucketPolicy"):
 /// they would still be let in after it was made narrower.
-const OWNERS: [Action; 3] = [
+const BUCKET_POLICY_ACTIONS: [Action; 3] = [
     Action::DeleteBucketPolicy,
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
@@ -139,20 +140,20 @@ const OWNERS: [Action; 3] = [
 
 /// The policies that have a say.
 #[derive(Debug, Default)]
-pub struct Say {
+pub struct PolicySet {
     /// Those of the user and of their groups.
     pub user: Arc<[Arc<Policy>]>,
     /// That of the bucket.
     pub bucket: Option<Arc<Policy>>,
     /// That of the key, if it has one: what it does not allow is not allowed, though the owner may.
-    pub key: Option<Arc<Policy>>,
+    pub inline: Option<Arc<Policy>>,
 }
 
-impl Say {
+impl PolicySet {
     /// Whether one of them asks which tags an object has.
-    pub fn asks_for_tags(&self) -> bool {
-        let mut all = self.user.iter().chain(&self.bucket).chain(&self.key);
-        all.any(|policy| policy.asks_for_tags())
+    pub fn uses_object_tags(&self) -> bool {
+        let mut all = self.user.iter().chain(&self.bucket).chain(&self.inline);
+        all.any(|policy| policy.uses_object_tags())
     }
 }
 
@@ -162,51 +163,59 @@ pub fn authorize(
     identity: &Identity,
     action: Action,
     resource: Resource,
-    say: &Say,
-    context: &Context,
+    policy_set: &PolicySet,
+    context: &ConditionValues,
 ) -> Result<Permit, Denied> {
-    permit(identity, action, resource, say, context, None)
+    authorize_with_default(identity, action, resource, policy_set, context, None)
 }
 
 /// Decides on what everybody may do with what is theirs, unless a policy denies it.
-pub fn authorize_own(
+pub fn authorize_self_service(
     identity: &Identity,
     action: Action,
-    say: &Say,
-    context: &Context,
+    policy_set: &PolicySet,
+    context: &ConditionValues,
 ) -> Result<Permit, Denied> {
-    let unless_denied = identity.access_key().map(|_| Effect::Allow);
-    let own = Resource::Service;
-    permit(identity, action, own, say, context, unless_denied)
+    let default_effect = identity.access_key().map(|_| Effect::Allow);
+    let resource = Resource::Service;
+    authorize_with_default(
+        identity,
+        action,
+        resource,
+        policy_set,
+        context,
+        default_effect,
+    )
 }
 
 /// `otherwise` is what holds if no policy says anything.
-fn permit(
+fn authorize_with_default(
     identity: &Identity,
     action: Action,
     resource: Resource,
-    say: &Say,
-    context: &Context,
-    otherwise: Option<Effect>,
+    policy_set: &PolicySet,
+    context: &ConditionValues,
+    default_effect: Option<Effect>,
 ) -> Result<Permit, Denied> {
     let is_root = matches!(identity, Identity::Root(_));
     let allowed = || {
-        let question = Question::new(identity.user(), action, &resource, context);
-        let of_user = decide(say.user.iter().map(Arc::as_ref), &question);
-        let of_bucket = decide(say.bucket.as_deref(), &question);
-        let of_bucket = of_bucket.filter(|said| *said == Effect::Deny || !OWNERS.contains(&action));
-        let owner_may = match (of_user, of_bucket) {
+        let request = AccessRequest::new(identity.user(), action, &resource, context);
+        let user_effect = evaluate_all(policy_set.user.iter().map(Arc::as_ref), &request);
+        let bucket_effect = evaluate_all(policy_set.bucket.as_deref(), &request);
+        let bucket_effect = bucket_effect
+            .filter(|effect| *effect == Effect::Deny || !BUCKET_POLICY_ACTIONS.contains(&action));
+        let owner_allowed = match (user_effect, bucket_effect) {
             _ if is_root => true,
             (Some(Effect::Deny), _) | (_, Some(Effect::Deny)) => false,
-            (None, None) => otherwise == Some(Effect::Allow),
+            (None, None) => default_effect == Some(Effect::Allow),
             _ => true,
         };
-        let within = |key: &Arc<Policy>| decide([&**key], &question) == Some(Effect::Allow);
-        owner_may && say.key.as_ref().is_none_or(within)
+        let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
+        owner_allowed && policy_set.inline.as_ref().is_none_or(allows)
     };
     // Root itself is asked nothing, only its keys are.
-    let may_all = is_root && say.key.is_none();
-    if !may_all && !allowed() {
+    let unrestricted = is_root && policy_set.inline.is_none();
+    if !unrestricted && !allowed() {
         return Err(Denied);
     }
     Ok(Permit {
@@ -221,11 +230,11 @@ mod tests {
     use super::*;
 
     fn root() -> Identity {
-        Identity::Root(ProvenKey(AccessKey::parse("root").unwrap(), None))
+        Identity::Root(VerifiedKey(AccessKey::parse("root").unwrap(), None))
     }
 
     fn user() -> Identity {
-        let key = ProvenKey(AccessKey::parse("eves-key").unwrap(), None);
+        let key = VerifiedKey(AccessKey::parse("eves-key").unwrap(), None);
         Identity::User(key, "eve".to_owned())
     }
 
@@ -234,48 +243,61 @@ mod tests {
     }
 
     /// What a bucket's policy for these and a user's own say together.
-    fn say(principal: &str, effect: &str, own: Option<&str>) -> Say {
+    fn make_policy_set(principal: &str, effect: &str, own: Option<&str>) -> PolicySet {
         let text = format!(
             r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"{effect}","Principal":{principal},"Action":"s3:*",
             "Resource":["arn:aws:s3:::abc","arn:aws:s3:::abc/*"]}}]}}"#
         );
-        let own = own.map(|name| Policy::of_identity(crate::built_in(name).unwrap()).unwrap());
-        Say {
+        let own =
+            own.map(|name| Policy::parse_for_identity(crate::built_in(name).unwrap()).unwrap());
+        PolicySet {
             user: own.map(Arc::new).into_iter().collect(),
-            bucket: Some(Arc::new(Policy::of_bucket(&text, &bucket()).unwrap())),
-            key: None,
+            bucket: Some(Arc::new(
+                Policy::parse_for_bucket(&text, &bucket()).unwrap(),
+            )),
+            inline: None,
         }
     }
 
-    fn may(identity: &Identity, action: Action, say: &Say) -> bool {
+    fn is_allowed(identity: &Identity, action: Action, policy_set: &PolicySet) -> bool {
         let resource = Resource::Bucket(bucket());
-        authorize(identity, action, resource, say, &Context::default()).is_ok()
+        authorize(
+            identity,
+            action,
+            resource,
+            policy_set,
+            &ConditionValues::default(),
+        )
+        .is_ok()
     }
 
     #[test]
-    fn without_a_policy_nobody_but_root_may_do_anything() {
+    fn denies_non_root_by_default() {
         for action in Action::ALL {
             for identity in [Identity::Anonymous, user()] {
-                assert!(!may(&identity, *action, &Say::default()), "{action:?}");
+                assert!(
+                    !is_allowed(&identity, *action, &PolicySet::default()),
+                    "{action:?}"
+                );
             }
         }
     }
 
     #[test]
-    fn a_policy_for_everybody_is_not_theirs_to_change() {
-        let say = say("\"*\"", "Allow", None);
+    fn bucket_policy_cannot_grant_access_to_itself() {
+        let policy_set = make_policy_set("\"*\"", "Allow", None);
         for identity in [Identity::Anonymous, user()] {
-            assert!(may(&identity, Action::ListBucket, &say));
-            assert!(
-                OWNERS
-                    .into_iter()
-                    .all(|action| !may(&identity, action, &say))
-            );
+            assert!(is_allowed(&identity, Action::ListBucket, &policy_set));
+            assert!(BUCKET_POLICY_ACTIONS.into_iter().all(|action| !is_allowed(
+                &identity,
+                action,
+                &policy_set
+            )));
         }
     }
 
     #[test]
-    fn a_bucket_names_users_and_none_of_both_overrules_a_denial() {
+    fn bucket_policy_matches_principal_and_deny_wins() {
         let eve = r#"{"AWS":"arn:aws:iam::1:user/eve"}"#;
         let adam = r#"{"AWS":"arn:aws:iam::1:user/adam"}"#;
         for (principal, effect, own, expected) in [
@@ -285,62 +307,82 @@ mod tests {
             (eve, "Deny", Some("readwrite"), false),
             (adam, "Deny", Some("readwrite"), true),
         ] {
-            let say = say(principal, effect, own);
-            let what = format!("{effect} {principal} {own:?}");
-            assert_eq!(may(&user(), Action::ListBucket, &say), expected, "{what}");
-            assert!(!may(
+            let policy_set = make_policy_set(principal, effect, own);
+            let label = format!("{effect} {principal} {own:?}");
+            assert_eq!(
+                is_allowed(&user(), Action::ListBucket, &policy_set),
+                expected,
+                "{label}"
+            );
+            assert!(!is_allowed(
                 &Identity::Anonymous,
                 Action::ListBucket,
-                &Say {
+                &PolicySet {
                     user: [].into(),
-                    ..say
+                    ..policy_set
                 }
             ));
         }
     }
 
     #[test]
-    fn what_is_ones_own_is_open_until_it_is_denied() {
-        let may = |identity: &Identity, say: &Say| {
-            authorize_own(identity, Action::GetUser, say, &Context::default()).is_ok()
+    fn self_service_is_allowed_unless_denied() {
+        let allows = |identity: &Identity, policy_set: &PolicySet| {
+            authorize_self_service(
+                identity,
+                Action::GetUser,
+                policy_set,
+                &ConditionValues::default(),
+            )
+            .is_ok()
         };
         let deny = r#"{"Statement":{"Effect":"Deny","Action":"admin:*"}}"#;
-        let denied = Say {
-            user: [Arc::new(Policy::of_identity(deny).unwrap())].into(),
-            ..Say::default()
+        let denied = PolicySet {
+            user: [Arc::new(Policy::parse_for_identity(deny).unwrap())].into(),
+            ..PolicySet::default()
         };
-        assert!(may(&user(), &Say::default()) && !may(&user(), &denied));
-        assert!(!may(&Identity::Anonymous, &Say::default()));
+        assert!(allows(&user(), &PolicySet::default()) && !allows(&user(), &denied));
+        assert!(!allows(&Identity::Anonymous, &PolicySet::default()));
     }
 
     #[test]
-    fn a_key_may_do_no_more_than_its_owner_and_no_more_than_it_says() {
-        let policy = |name| Arc::new(Policy::of_identity(crate::built_in(name).unwrap()).unwrap());
-        let key = |own, key| Say {
+    fn inline_policy_intersects_with_owner_permissions() {
+        let policy =
+            |name| Arc::new(Policy::parse_for_identity(crate::built_in(name).unwrap()).unwrap());
+        let key = |own, key| PolicySet {
             user: [policy(own)].into(),
-            key: Some(policy(key)),
+            inline: Some(policy(key)),
             bucket: None,
         };
         let location = Action::GetBucketLocation;
-        for (identity, say, lists, locates) in [
+        for (identity, policy_set, lists, locates) in [
             (user(), key("readwrite", "readwrite"), true, true),
             (user(), key("readwrite", "readonly"), false, true),
             (user(), key("readonly", "readwrite"), false, true),
             (user(), key("writeonly", "consoleAdmin"), false, false),
             (root(), key("writeonly", "readonly"), false, true),
         ] {
-            assert_eq!(may(&identity, Action::ListBucket, &say), lists, "{say:?}");
-            assert_eq!(may(&identity, location, &say), locates, "{say:?}");
+            assert_eq!(
+                is_allowed(&identity, Action::ListBucket, &policy_set),
+                lists,
+                "{policy_set:?}"
+            );
+            assert_eq!(
+                is_allowed(&identity, location, &policy_set),
+                locates,
+                "{policy_set:?}"
+            );
         }
     }
 
     #[test]
-    fn root_may_do_everything_and_the_permit_says_what() {
+    fn root_gets_matching_permit_for_every_action() {
         let bucket = Resource::Bucket(bucket());
-        let say = say("\"*\"", "Deny", None);
+        let policy_set = make_policy_set("\"*\"", "Deny", None);
         for action in Action::ALL {
-            let context = Context::default();
-            let permit = authorize(&root(), *action, bucket.clone(), &say, &context).unwrap();
+            let context = ConditionValues::default();
+            let permit =
+                authorize(&root(), *action, bucket.clone(), &policy_set, &context).unwrap();
             assert_eq!(permit.action(), *action);
             assert_eq!((permit.identity(), permit.resource()), (&root(), &bucket));
         }

@@ -31,14 +31,17 @@ pub struct Session {
     /// Whose it is. Root's stays so, whatever root is called.
     pub owner: Owner,
     /// What tells it from sessions of its owner that were revoked, and of another one of that name.
-    pub since: u64,
+    #[serde(rename = "since")]
+    pub generation: u64,
     /// When it ends, in milliseconds.
-    pub ends_ms: u64,
+    #[serde(rename = "ends_ms")]
+    pub expires_ms: u64,
     /// What it may do of that which its owner may. Without one: all of it.
     pub policy: Option<String>,
     /// What its owner called it, to end it together with others of that kind (`TokenRevokeType`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
+    #[serde(rename = "kind")]
+    pub revoke_type: Option<String>,
     /// What is known of its owner elsewhere, by the keys that policies ask with: `jwt:sub` and the like.
     #[serde(default)]
     pub claims: BTreeMap<String, Vec<String>>,
@@ -82,7 +85,7 @@ impl SessionKey {
     }
 
     /// The id of the key that a token says it was signed by.
-    pub fn named_by(token: &str) -> Option<u64> {
+    pub fn key_id_of(token: &str) -> Option<u64> {
         token.split_once('.')?.0.parse().ok()
     }
 
@@ -90,48 +93,48 @@ impl SessionKey {
     pub fn issue(&self, id: u64, session: &Session) -> (String, SecretKey) {
         let claims = serde_json::to_vec(session).expect("texts and numbers are JSON");
         let signed = format!("{id}.{}", URL_SAFE_NO_PAD.encode(claims));
-        let signature = self.code(Purpose::Signature, &signed).finalize();
+        let signature = self.mac(Purpose::Signature, &signed).finalize();
         let signature = URL_SAFE_NO_PAD.encode(signature.into_bytes());
-        let secret = self.secret(&signed);
+        let secret = self.derive_secret(&signed);
         (format!("{signed}.{signature}"), secret)
     }
 
     /// The session of a token, and the secret that its requests must be signed with.
-    pub fn open(&self, token: &str, now: Timestamp) -> Result<(Session, SecretKey), Error> {
-        let (session, secret) = self.read(token).ok_or(Error::InvalidToken)?;
-        match session.ends_ms > now.as_millis() {
+    pub fn verify(&self, token: &str, now: Timestamp) -> Result<(Session, SecretKey), Error> {
+        let (session, secret) = self.decode(token).ok_or(Error::InvalidToken)?;
+        match session.expires_ms > now.as_millis() {
             true => Ok((session, secret)),
             false => Err(Error::ExpiredToken),
         }
     }
 
-    fn read(&self, token: &str) -> Option<(Session, SecretKey)> {
+    fn decode(&self, token: &str) -> Option<(Session, SecretKey)> {
         if token.len() > TOKEN_LEN_MAX {
             return None;
         }
         let (signed, signature) = token.rsplit_once('.')?;
         let (_, claims) = signed.split_once('.')?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        let code = self.code(Purpose::Signature, signed);
-        code.verify_slice(&signature).ok()?;
+        let mac = self.mac(Purpose::Signature, signed);
+        mac.verify_slice(&signature).ok()?;
         let claims = URL_SAFE_NO_PAD.decode(claims).ok()?;
         let session = serde_json::from_slice(&claims).ok()?;
-        Some((session, self.secret(signed)))
+        Some((session, self.derive_secret(signed)))
     }
 
-    fn secret(&self, signed: &str) -> SecretKey {
-        let code = self.code(Purpose::Secret, signed).finalize();
-        let code = Zeroizing::new(<[u8; 32]>::from(code.into_bytes()));
-        SecretKey::new(URL_SAFE_NO_PAD.encode(code.split_at(SECRET_LEN).0))
+    fn derive_secret(&self, signed: &str) -> SecretKey {
+        let mac = self.mac(Purpose::Secret, signed).finalize();
+        let mac = Zeroizing::new(<[u8; 32]>::from(mac.into_bytes()));
+        SecretKey::new(URL_SAFE_NO_PAD.encode(mac.split_at(SECRET_LEN).0))
     }
 
-    fn code(&self, purpose: Purpose, signed: &str) -> Hmac<Sha256> {
-        let code = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
+    fn mac(&self, purpose: Purpose, signed: &str) -> Hmac<Sha256> {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
         let purpose = match purpose {
             Purpose::Signature => "signature\0",
             Purpose::Secret => "secret\0",
         };
-        code.chain_update(purpose).chain_update(signed)
+        mac.chain_update(purpose).chain_update(signed)
     }
 }
 
@@ -153,25 +156,25 @@ mod tests {
 
     fn session() -> Session {
         Session {
-            kind: None,
+            revoke_type: None,
             access_key: "ABCDEFGHIJKLMNOPQRST".to_owned(),
             owner: Owner::User("eve".to_owned()),
-            since: 7,
-            ends_ms: NOW + 1000,
+            generation: 7,
+            expires_ms: NOW + 1000,
             policy: Some("{\"Statement\": []}".to_owned()),
             claims: BTreeMap::from([("jwt:sub".to_owned(), vec!["eve".to_owned()])]),
         }
     }
 
     #[test]
-    fn a_token_that_was_changed_or_made_elsewhere_is_not_believed() {
+    fn rejects_modified_or_foreign_token() {
         let (token, secret) = key(1).issue(7, &session());
         assert_eq!(
-            key(1).open(&token, at(NOW + 999)),
+            key(1).verify(&token, at(NOW + 999)),
             Ok((session(), secret.clone()))
         );
         assert_eq!(secret.reveal().len(), 40);
-        let open = |token: &str| key(1).open(token, at(NOW)).map(drop);
+        let open = |token: &str| key(1).verify(token, at(NOW)).map(drop);
         for at in 0..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'1' { b'2' } else { b'1' };
@@ -179,29 +182,29 @@ mod tests {
             assert_eq!(open(&changed), Err(Error::InvalidToken), "{at}");
             assert_eq!(open(&token[..at]), Err(Error::InvalidToken), "{at}");
         }
-        let other = key(2).open(&token, at(NOW)).map(drop);
+        let other = key(2).verify(&token, at(NOW)).map(drop);
         assert_eq!(other, Err(Error::InvalidToken));
         let claims = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&session()).unwrap());
         let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
-        for bare in [format!("{none}.{claims}."), format!("7.{claims}.")] {
-            assert_eq!(open(&bare), Err(Error::InvalidToken), "{bare}");
+        for unsigned in [format!("{none}.{claims}."), format!("7.{claims}.")] {
+            assert_eq!(open(&unsigned), Err(Error::InvalidToken), "{unsigned}");
         }
     }
 
     #[test]
-    fn a_session_ends_and_its_token_names_its_key() {
+    fn token_expires_and_carries_key_id() {
         let (token, secret) = key(1).issue(7, &session());
-        let ended = key(1).open(&token, at(NOW + 1000)).map(drop);
-        assert_eq!(ended, Err(Error::ExpiredToken));
-        assert_eq!(SessionKey::named_by(&token), Some(7));
+        let expired = key(1).verify(&token, at(NOW + 1000)).map(drop);
+        assert_eq!(expired, Err(Error::ExpiredToken));
+        assert_eq!(SessionKey::key_id_of(&token), Some(7));
         assert_ne!(secret, key(2).issue(7, &session()).1);
         assert!(!format!("{:?}", key(1)).contains('1'));
     }
 
     proptest! {
         #[test]
-        fn no_text_is_a_token(text in any::<String>()) {
-            assert_eq!(key(1).open(&text, at(NOW)).map(drop), Err(Error::InvalidToken));
+        fn rejects_arbitrary_text(text in any::<String>()) {
+            assert_eq!(key(1).verify(&text, at(NOW)).map(drop), Err(Error::InvalidToken));
         }
     }
 }

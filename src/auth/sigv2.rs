@@ -16,11 +16,12 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{
-    RequestView, SKEW_MS_MAX, Verified, decoded, one, parse_date, presigned_payload, token,
+    RequestView, SKEW_MS_MAX, Verified, parse_date, presigned_payload, session_token,
+    single_header, url_decode,
 };
 
 /// The parameters that are signed, sorted: what names the operation or changes an answer.
-const SIGNED: [&str; 34] = [
+const SIGNED_PARAMS: [&str; 34] = [
     "accelerate",
     "acl",
     "analytics",
@@ -59,7 +60,7 @@ const SIGNED: [&str; 34] = [
 
 /// The parameters that may be there unsigned: the signature itself, and which part of a list is
 /// wanted.
-const UNSIGNED: [&str; 21] = [
+const UNSIGNED_PARAMS: [&str; 21] = [
     "AWSAccessKeyId",
     "Expires",
     "Signature",
@@ -86,7 +87,7 @@ const UNSIGNED: [&str; 21] = [
 const TOKEN: &str = "x-amz-security-token";
 const DATE: &str = "x-amz-date";
 /// What the headers begin with that are signed, and may be in the query.
-const HOISTED: &str = "x-amz-";
+const AMZ_PREFIX: &str = "x-amz-";
 
 /// A signature, which nobody has checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,54 +95,56 @@ pub struct ClaimV2 {
     access_key: AccessKey,
     /// In Base64.
     signature: String,
-    when: When,
+    validity: Validity,
     token: Option<String>,
 }
 
 /// When a signature holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum When {
+enum Validity {
     /// A link's: until these seconds since 1970, as they were written and are signed.
-    Until(String),
+    Expires(String),
     /// A header's: about then.
-    About(Timestamp),
+    SignedAt(Timestamp),
 }
 
 impl ClaimV2 {
     /// Reads `key:signature`.
-    pub(crate) fn of_header(view: &RequestView<'_>, text: &str) -> Result<Self, Error> {
+    pub(crate) fn from_header(view: &RequestView<'_>, text: &str) -> Result<Self, Error> {
         let malformed = || Error::HeaderMalformed("expected AWS <key>:<signature>");
         let (key, signature) = text.trim().rsplit_once(':').ok_or_else(malformed)?;
         // Only those of links count as headers: whoever moved one there would take it away, and the signature would hold.
-        let mut names = pairs(view.query)?.into_iter().map(|(name, _)| name);
-        if let Some(moved) = names.find(|name| name.starts_with(HOISTED)) {
+        let mut names = query_pairs(view.query)?.into_iter().map(|(name, _)| name);
+        if let Some(moved) = names.find(|name| name.starts_with(AMZ_PREFIX)) {
             return Err(Error::HeadersNotSigned(moved));
         }
-        let date = one(view.headers, DATE)?.or(one(view.headers, "date")?);
+        let date = single_header(view.headers, DATE)?.or(single_header(view.headers, "date")?);
         Ok(Self {
             access_key: AccessKey::parse(key).ok_or_else(malformed)?,
             signature: signature.to_owned(),
-            when: When::About(date.and_then(instant).ok_or(Error::MissingDate)?),
-            token: token(view.headers, None)?,
+            validity: Validity::SignedAt(
+                date.and_then(parse_header_date).ok_or(Error::MissingDate)?,
+            ),
+            token: session_token(view.headers, None)?,
         })
     }
 
-    pub(crate) fn of_link(view: &RequestView<'_>) -> Result<Self, Error> {
+    pub(crate) fn from_query(view: &RequestView<'_>) -> Result<Self, Error> {
         const INCOMPLETE: Error = Error::QueryMalformed(
             "query-string authentication requires the Signature, Expires and AWSAccessKeyId \
              parameters",
         );
         let (mut access_key, mut signature, mut expires) = (None, None, None);
         let mut session = None;
-        for (name, value) in pairs(view.query)? {
-            let place = match name.as_str() {
+        for (name, value) in query_pairs(view.query)? {
+            let slot = match name.as_str() {
                 "AWSAccessKeyId" => &mut access_key,
                 "Signature" => &mut signature,
                 "Expires" => &mut expires,
                 TOKEN => &mut session,
                 _ => continue,
             };
-            if place.replace(value.unwrap_or_default()).is_some() {
+            if slot.replace(value.unwrap_or_default()).is_some() {
                 return Err(Error::QueryMalformed("a parameter came twice"));
             }
         }
@@ -150,8 +153,8 @@ impl ClaimV2 {
                 .and_then(|key| AccessKey::parse(&key))
                 .ok_or(INCOMPLETE)?,
             signature: signature.ok_or(INCOMPLETE)?,
-            when: When::Until(expires.ok_or(INCOMPLETE)?),
-            token: token(view.headers, session)?,
+            validity: Validity::Expires(expires.ok_or(INCOMPLETE)?),
+            token: session_token(view.headers, session)?,
         })
     }
 
@@ -167,27 +170,28 @@ impl ClaimV2 {
         secret: &SecretKey,
         now: Timestamp,
     ) -> Result<Verified, Error> {
-        match &self.when {
-            When::Until(expires) => {
-                let wrong = Error::QueryMalformed("Expires must be a number of seconds since 1970");
-                if now.as_secs() > expires.parse::<u64>().map_err(|_| wrong)? {
+        match &self.validity {
+            Validity::Expires(expires) => {
+                let invalid =
+                    Error::QueryMalformed("Expires must be a number of seconds since 1970");
+                if now.as_secs() > expires.parse::<u64>().map_err(|_| invalid)? {
                     return Err(Error::Expired);
                 }
             }
-            When::About(at) if now.as_millis().abs_diff(at.as_millis()) > SKEW_MS_MAX => {
+            Validity::SignedAt(at) if now.as_millis().abs_diff(at.as_millis()) > SKEW_MS_MAX => {
                 return Err(Error::Skewed);
             }
-            When::About(_) => {}
+            Validity::SignedAt(_) => {}
         }
-        let headers = self.headers(view)?;
+        let headers = self.merged_headers(view)?;
         let view = &RequestView {
             headers: &headers,
             ..*view
         };
-        let (text, query) = (self.signed_text(view, bucket)?, signed_query(view)?);
-        let is_signed = |end: &str| {
-            let text = [&text, end.as_bytes(), query.as_bytes()].concat();
-            holds(secret, &text, &self.signature)
+        let (text, query) = (self.string_to_sign(view, bucket)?, signed_query(view)?);
+        let is_signed = |suffix: &str| {
+            let text = [&text, suffix.as_bytes(), query.as_bytes()].concat();
+            signature_matches(secret, &text, &self.signature)
         };
         // Some clients sign a bucket as a directory, whether or not they ask for it so.
         let is_bucket = bucket.is_none() && view.path.rfind('/') == Some(0) && view.path != "/";
@@ -196,18 +200,21 @@ impl ClaimV2 {
         }
         let payload = presigned_payload(view.headers, None)?;
         let verified = Verified::unchunked(self.access_key.clone(), payload);
-        Ok(match self.when {
-            When::Until(_) => verified,
-            When::About(at) => verified.at(at),
+        Ok(match self.validity {
+            Validity::Expires(_) => verified,
+            Validity::SignedAt(at) => verified.into_v2_header(at),
         })
     }
 
     /// Those of the request, and those of its query.
-    fn headers<'a>(&self, view: &RequestView<'a>) -> Result<Cow<'a, HeaderMap>, Error> {
+    fn merged_headers<'a>(&self, view: &RequestView<'a>) -> Result<Cow<'a, HeaderMap>, Error> {
         let mut headers = Cow::Borrowed(view.headers);
-        let query = pairs(view.query)?;
+        let query = query_pairs(view.query)?;
         // boto3 moves headers there after it has signed them. One that came as a header, too, goes first.
-        for (name, value) in query.iter().filter(|(name, _)| name.starts_with(HOISTED)) {
+        for (name, value) in query
+            .iter()
+            .filter(|(name, _)| name.starts_with(AMZ_PREFIX))
+        {
             let value = HeaderValue::from_bytes(value.as_deref().unwrap_or_default().as_bytes());
             let (Ok(header), Ok(value)) = (HeaderName::try_from(name), value) else {
                 return Err(Error::HeadersNotSigned(name.clone()));
@@ -224,7 +231,11 @@ impl ClaimV2 {
 
     /// The method, three headers of which a link's `Expires` replaces the date, all `x-amz-*` headers, and
     /// the path.
-    fn signed_text(&self, view: &RequestView<'_>, bucket: Option<&str>) -> Result<Vec<u8>, Error> {
+    fn string_to_sign(
+        &self,
+        view: &RequestView<'_>,
+        bucket: Option<&str>,
+    ) -> Result<Vec<u8>, Error> {
         let header = |name: &str| view.headers.get(name).map_or(&b""[..], |v| v.as_bytes());
         let is_repeated = |name: &&str| view.headers.get_all(*name).iter().count() > 1;
         if let Some(name) = ["content-md5", "content-type"]
@@ -238,24 +249,24 @@ impl ClaimV2 {
             view.method.as_str().as_bytes(),
             header("content-md5"),
             header("content-type"),
-            match &self.when {
-                When::Until(expires) => expires.as_bytes(),
+            match &self.validity {
+                Validity::Expires(expires) => expires.as_bytes(),
                 // That is signed among its kind.
-                When::About(_) if view.headers.contains_key(DATE) => b"",
-                When::About(_) => header("date"),
+                Validity::SignedAt(_) if view.headers.contains_key(DATE) => b"",
+                Validity::SignedAt(_) => header("date"),
             },
         ] {
             text.extend_from_slice(line.trim_ascii());
             text.push(b'\n');
         }
         let mut names: Vec<&str> = view.headers.keys().map(|name| name.as_str()).collect();
-        names.retain(|name| name.starts_with(HOISTED));
+        names.retain(|name| name.starts_with(AMZ_PREFIX));
         names.sort_unstable();
         for name in names {
             text.extend_from_slice(name.as_bytes());
             let values = view.headers.get_all(name).iter();
-            for (at, value) in values.enumerate() {
-                text.push(if at == 0 { b':' } else { b',' });
+            for (i, value) in values.enumerate() {
+                text.push(if i == 0 { b':' } else { b',' });
                 text.extend_from_slice(value.as_bytes().trim_ascii());
             }
             text.push(b'\n');
@@ -272,27 +283,28 @@ impl ClaimV2 {
 /// The parameters that are signed. One that is neither signed nor harmless is refused, else whoever
 /// has a link could ask for something else with it.
 fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
-    let mut signed = pairs(view.query)?;
+    let mut signed = query_pairs(view.query)?;
     for (name, _) in &signed {
-        let known = SIGNED.contains(&name.as_str()) || UNSIGNED.contains(&name.as_str());
-        if !known && !name.starts_with(HOISTED) {
+        let known =
+            SIGNED_PARAMS.contains(&name.as_str()) || UNSIGNED_PARAMS.contains(&name.as_str());
+        if !known && !name.starts_with(AMZ_PREFIX) {
             return Err(Error::HeadersNotSigned(name.clone()));
         }
     }
-    signed.retain(|(name, _)| SIGNED.contains(&name.as_str()));
+    signed.retain(|(name, _)| SIGNED_PARAMS.contains(&name.as_str()));
     signed.sort();
     let mut out = String::new();
-    for (at, (name, value)) in signed.iter().enumerate() {
-        out.push(if at == 0 { '?' } else { '&' });
+    for (i, (name, value)) in signed.iter().enumerate() {
+        out.push(if i == 0 { '?' } else { '&' });
         out.push_str(name);
         if let Some(value) = value {
             // Values are signed as they are: one must not pass for the parameters behind it, which would then be gone.
-            let mut behind = value
+            let mut embedded = value
                 .split('&')
                 .skip(1)
                 .filter_map(|pair| pair.split('=').next());
-            if let Some(swallowed) = behind.find(|name| SIGNED.contains(name)) {
-                return Err(Error::HeadersNotSigned(swallowed.to_owned()));
+            if let Some(hidden) = embedded.find(|name| SIGNED_PARAMS.contains(name)) {
+                return Err(Error::HeadersNotSigned(hidden.to_owned()));
             }
             out.push('=');
             out.push_str(value);
@@ -302,7 +314,7 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
 }
 
 /// Reads `Tue, 27 Mar 2007 19:36:42 GMT`, or `+0000` at its end, or a time as version 4 writes it.
-fn instant(text: &str) -> Option<Timestamp> {
+fn parse_header_date(text: &str) -> Option<Timestamp> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
@@ -318,8 +330,8 @@ fn instant(text: &str) -> Option<Timestamp> {
 }
 
 /// The query's names and values, decoded.
-fn pairs(query: &str) -> Result<Vec<(String, Option<String>)>, Error> {
-    let text = |raw| decoded(raw).ok_or(Error::QueryMalformed("it is not UTF-8"));
+fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, Error> {
+    let text = |raw| url_decode(raw).ok_or(Error::QueryMalformed("it is not UTF-8"));
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs
         .map(|pair| match pair.split_once('=') {
@@ -330,12 +342,12 @@ fn pairs(query: &str) -> Result<Vec<(String, Option<String>)>, Error> {
 }
 
 /// Whether this is the signature of a text, in Base64.
-pub(crate) fn holds(secret: &SecretKey, text: &[u8], signature: &str) -> bool {
+pub(crate) fn signature_matches(secret: &SecretKey, text: &[u8], signature: &str) -> bool {
     let mut mac = Hmac::<Sha1>::new_from_slice(secret.reveal().as_bytes())
         .expect("HMAC takes keys of any length");
     mac.update(text);
-    let right = STANDARD.encode(mac.finalize().into_bytes());
-    right.as_bytes().ct_eq(signature.as_bytes()).into()
+    let expected = STANDARD.encode(mac.finalize().into_bytes());
+    expected.as_bytes().ct_eq(signature.as_bytes()).into()
 }
 
 #[cfg(test)]

@@ -15,10 +15,10 @@ mod verify;
 mod golden;
 
 pub use canonical::RequestView;
-pub use canonical::{decoded, encoded};
+pub use canonical::{url_decode, url_encode};
 pub use chunk::ChunkSigner;
-pub use claim::{Claim, SignedClaim};
-pub(crate) use claim::{one, presigned_payload, token};
+pub use claim::{Claim, ClaimV4};
+pub(crate) use claim::{presigned_payload, session_token, single_header};
 pub(crate) use date::parse as parse_date;
 pub use form::FormClaim;
 pub use payload::PayloadHash;

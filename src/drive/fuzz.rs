@@ -4,20 +4,20 @@
 
 use types::{DeploymentId, DriveId};
 
-use crate::contract::Identity;
+use crate::api::Identity;
+use crate::encryption::DriveKeys;
 pub use crate::engine::fuzz::{log_batch, log_header, manifest};
 pub use crate::files::fuzz::{drive_identity, shard_header};
 pub use crate::index::fuzz::{index_block, index_run};
-use crate::sealing::Keys;
 
 /// Returns the keys of a format 1 drive, which hash but do not encrypt.
-pub(crate) fn plaintext_keys() -> Keys {
+pub(crate) fn plaintext_keys() -> DriveKeys {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
         pool: 0,
         set: 0,
-        place: 0,
+        drive_index: 0,
     };
-    Keys::new(&identity, None)
+    DriveKeys::new(&identity, None)
 }

@@ -38,22 +38,22 @@
 //!
 //! Each check begins with an empty drive, names the broken promise and panics.
 
+mod durability;
 mod files;
 mod fixture;
 mod lockstep;
-mod rows;
+mod records;
 mod scans;
-mod small;
 
 use std::future::Future;
 use std::sync::Arc;
 
-use crate::contract::Drive;
+use crate::api::Drive;
 
 /// How the suite comes by drives of the kind under test.
-pub trait Subject {
+pub trait DriveFactory {
     /// Makes an empty drive.
-    fn make(&mut self) -> impl Future<Output = Arc<dyn Drive>>;
+    fn create(&mut self) -> impl Future<Output = Arc<dyn Drive>>;
 
     /// Stops a drive that [`Subject::make`] made, as abruptly as the implementation can be
     /// stopped, and opens it again.
@@ -61,62 +61,62 @@ pub trait Subject {
 }
 
 /// Checks every promise. Panics with the first that is broken.
-pub async fn conformance(subject: &mut impl Subject) {
-    rows::a_commit_is_read_back_whole(subject).await;
-    rows::a_commit_again_succeeds_and_other_data_is_refused(subject).await;
-    rows::a_long_history_comes_with_its_first_frames(subject).await;
-    rows::fences_refuse_the_deposed_for_ever(subject).await;
-    rows::each_want_returns_its_rows(subject).await;
-    rows::latest_walks_to_a_settled_living_version(subject).await;
-    rows::settling_drops_what_is_replaced_and_no_more(subject).await;
-    rows::null_versions_replace_each_other_across_births(subject).await;
-    rows::floors_settle_all_epochs_below(subject).await;
-    rows::discarded_rows_are_gone_and_only_they(subject).await;
-    files::a_file_counts_once_it_is_staged_and_committed(subject).await;
-    files::a_row_without_its_shard_is_bare_and_replaces_nothing(subject).await;
-    files::a_staged_file_is_whole_or_gone_after_a_restart(subject).await;
-    files::a_file_leaves_with_its_last_row(subject).await;
-    files::a_file_stays_for_those_who_read_it(subject).await;
-    files::heal_replaces_a_file_by_a_new_generation(subject).await;
-    files::a_completed_upload_keeps_its_parts(subject).await;
-    files::a_part_and_its_object_keep_each_others_files(subject).await;
-    scans::registers_come_in_order_and_within_the_prefix(subject).await;
-    scans::pages_join_without_gap_or_repeat(subject).await;
-    scans::a_scan_agrees_with_rows(subject).await;
-    scans::delimiters_skip_only_behind_what_surely_shows(subject).await;
-    scans::delimiters_count_in_the_key_alone(subject).await;
-    small::small_writes_are_all_or_nothing_and_last(subject).await;
-    small::positions_grow_and_peers_are_remembered(subject).await;
-    small::everything_acknowledged_survives(subject).await;
-    lockstep::any_history_reads_as_in_the_twin(subject).await;
+pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
+    records::committed_record_reads_back(factory).await;
+    records::commit_is_idempotent_and_rejects_conflicts(factory).await;
+    records::long_history_includes_only_first_frames(factory).await;
+    records::stale_fences_are_rejected_across_restarts(factory).await;
+    records::each_selector_returns_matching_records(factory).await;
+    records::latest_stops_at_committed_live_version(factory).await;
+    records::watermark_drops_only_superseded_records(factory).await;
+    records::null_versions_supersede_each_other(factory).await;
+    records::floor_marks_earlier_epochs_committed(factory).await;
+    records::discard_removes_only_listed_records(factory).await;
+    files::file_is_readable_after_stage_and_commit(factory).await;
+    files::record_without_shard_is_incomplete_and_never_overwrites(factory).await;
+    files::staged_file_is_complete_or_absent_after_restart(factory).await;
+    files::file_is_removed_with_its_last_record(factory).await;
+    files::pinned_file_stays_readable(factory).await;
+    files::heal_installs_new_file_generation(factory).await;
+    files::completed_upload_keeps_part_files(factory).await;
+    files::part_and_object_share_file_references(factory).await;
+    scans::returns_sorted_keys_within_prefix(factory).await;
+    scans::pages_have_no_gaps_or_duplicates(factory).await;
+    scans::scan_matches_point_read(factory).await;
+    scans::delimiter_skips_only_after_listed_key(factory).await;
+    scans::delimiter_matches_only_in_object_key(factory).await;
+    durability::metadata_kv_writes_survive_restart(factory).await;
+    durability::log_positions_are_monotonic_and_durable(factory).await;
+    durability::acknowledged_writes_survive_restart(factory).await;
+    lockstep::random_histories_match_memory_drive(factory).await;
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, Drive, Subject, conformance};
-    use crate::twin::Twin;
+    use super::{Arc, Drive, DriveFactory, run_conformance_suite};
+    use crate::memory::MemoryDrive;
 
-    struct Twins(Vec<Twin>);
+    struct MemoryDriveFactory(Vec<MemoryDrive>);
 
-    impl Subject for Twins {
-        async fn make(&mut self) -> Arc<dyn Drive> {
-            let twin = Twin::new(super::fixture::identity(), self.0.len() as u64);
-            self.0.push(twin.clone());
-            Arc::new(twin)
+    impl DriveFactory for MemoryDriveFactory {
+        async fn create(&mut self) -> Arc<dyn Drive> {
+            let drive = MemoryDrive::new(super::fixture::identity(), self.0.len() as u64);
+            self.0.push(drive.clone());
+            Arc::new(drive)
         }
 
         async fn reopen(&mut self, _: Arc<dyn Drive>) -> Arc<dyn Drive> {
-            let twin = self.0.last().unwrap().clone();
-            twin.crash();
-            Arc::new(twin)
+            let drive = self.0.last().unwrap().clone();
+            drive.crash();
+            Arc::new(drive)
         }
     }
 
     #[test]
-    fn the_twin_keeps_every_promise() {
+    fn memory_drive_passes_conformance_suite() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
-        runtime.block_on(conformance(&mut Twins(Vec::new())));
+        runtime.block_on(run_conformance_suite(&mut MemoryDriveFactory(Vec::new())));
     }
 }

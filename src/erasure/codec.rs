@@ -4,7 +4,7 @@ use types::Geometry;
 
 use crate::error::Error;
 use crate::kernel::Kernel;
-use crate::matrix::{Matrix, Row, ZERO, encoding, invert, multiply_row};
+use crate::matrix::{Matrix, MatrixRow, ZERO, encoding_matrix, invert, multiply_row};
 
 const SHARDS_MAX: usize = Geometry::DRIVES_MAX;
 
@@ -30,7 +30,7 @@ impl Codec {
         Self {
             geometry,
             kernel,
-            encoding: encoding(geometry),
+            encoding: encoding_matrix(geometry),
         }
     }
 
@@ -63,18 +63,18 @@ impl Codec {
     pub fn rebuild(
         &self,
         present: &[Option<&[u8]>],
-        want: &[usize],
+        targets: &[usize],
         out: &mut [&mut [u8]],
     ) -> Result<(), Error> {
         let (needed, drives) = (self.geometry.data(), self.geometry.drives());
         expect_count(present.len(), drives)?;
-        expect_count(out.len(), want.len())?;
-        if let Some(shard) = want.iter().copied().find(|shard| *shard >= drives) {
+        expect_count(out.len(), targets.len())?;
+        if let Some(shard) = targets.iter().copied().find(|shard| *shard >= drives) {
             return Err(Error::NoSuchShard { shard, drives });
         }
-        let there = present.iter().flatten().map(|shard| shard.len());
-        expect_equal(there.clone().chain(out.iter().map(|shard| shard.len())))?;
-        let got = there.count();
+        let lens = present.iter().flatten().map(|shard| shard.len());
+        expect_equal(lens.clone().chain(out.iter().map(|shard| shard.len())))?;
+        let got = lens.count();
         if got < needed {
             return Err(Error::TooFewShards { got, need: needed });
         }
@@ -84,10 +84,10 @@ impl Codec {
         let mut inputs: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
         let shards = self.encoding.iter().zip(present);
         let sources = shards.filter_map(|(row, shard)| shard.map(|shard| (row, shard)));
-        for ((place, input), (row, shard)) in
+        for ((chosen_row, input), (row, shard)) in
             chosen.iter_mut().zip(&mut inputs).zip(sources).take(needed)
         {
-            *place = *row;
+            *chosen_row = *row;
             *input = shard;
         }
         let decoding = invert(&chosen, needed)
@@ -95,12 +95,12 @@ impl Codec {
         let (inputs, _) = inputs.split_at(needed);
 
         // At most 16 at a time, since `want` may name a shard more than once.
-        for (want, out) in want.chunks(SHARDS_MAX).zip(out.chunks_mut(SHARDS_MAX)) {
-            let mut rows: [Row; SHARDS_MAX] = ZERO;
-            for (row, shard) in rows.iter_mut().zip(want) {
+        for (targets, out) in targets.chunks(SHARDS_MAX).zip(out.chunks_mut(SHARDS_MAX)) {
+            let mut rows: [MatrixRow; SHARDS_MAX] = ZERO;
+            for (row, shard) in rows.iter_mut().zip(targets) {
                 *row = multiply_row(&self.encoding[*shard], &decoding, needed);
             }
-            let (rows, _) = rows.split_at(want.len());
+            let (rows, _) = rows.split_at(targets.len());
             self.kernel.combine(rows, inputs, out);
         }
         Ok(())
@@ -137,7 +137,7 @@ mod tests {
         shapes.filter_map(|(k, m)| Geometry::new(k, m).ok())
     }
 
-    fn noise(len: usize, seed: usize) -> Vec<u8> {
+    fn random_bytes(len: usize, seed: usize) -> Vec<u8> {
         let mut state = (seed as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut next = || {
             state ^= state << 13;
@@ -152,7 +152,7 @@ mod tests {
     fn stripe(codec: &Codec, len: usize) -> Vec<Vec<u8>> {
         let geometry = codec.geometry();
         let mut shards: Vec<Vec<u8>> = (0..geometry.drives())
-            .map(|i| noise(len, i + len))
+            .map(|i| random_bytes(len, i + len))
             .collect();
         let (data, parity) = shards.split_at_mut(geometry.data());
         let data: Vec<&[u8]> = data.iter().map(Vec::as_slice).collect();
@@ -164,12 +164,12 @@ mod tests {
     fn rebuilt(
         codec: &Codec,
         present: &[Option<&[u8]>],
-        want: &[usize],
+        targets: &[usize],
         len: usize,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        let mut out = vec![vec![0x5a; len]; want.len()];
-        let mut places: Vec<&mut [u8]> = out.iter_mut().map(Vec::as_mut_slice).collect();
-        codec.rebuild(present, want, &mut places)?;
+        let mut out = vec![vec![0x5a; len]; targets.len()];
+        let mut outputs: Vec<&mut [u8]> = out.iter_mut().map(Vec::as_mut_slice).collect();
+        codec.rebuild(present, targets, &mut outputs)?;
         Ok(out)
     }
 
@@ -183,8 +183,8 @@ mod tests {
         assert_eq!(count, Err(Error::ShardCount { got: 1, need: 2 }));
         let parity = codec.encode(&[&[1; 4], &[1; 4]], &mut []);
         assert_eq!(parity, Err(Error::ShardCount { got: 0, need: 1 }));
-        let place = codec.encode(&[&[1; 3], &[1; 3]], &mut [&mut out]);
-        assert_eq!(place, Err(Error::UnequalLengths { first: 3, other: 4 }));
+        let output = codec.encode(&[&[1; 3], &[1; 3]], &mut [&mut out]);
+        assert_eq!(output, Err(Error::UnequalLengths { first: 3, other: 4 }));
 
         let one: [Option<&[u8]>; 3] = [Some(&[1; 4]), None, None];
         let few = codec.rebuild(&one, &[1], &mut [&mut out]);
@@ -212,19 +212,19 @@ mod tests {
     }
 
     #[test]
-    fn parity_is_that_of_the_oracle_for_every_geometry_and_kernel() {
+    fn parity_matches_reference_for_all_geometries_and_kernels() {
         for kernel in Kernel::available() {
             for geometry in geometries().filter(|g| g.parity() > 0) {
                 let codec = Codec::with_kernel(geometry, kernel);
                 let oracle = ReedSolomon::new(geometry.data(), geometry.parity()).unwrap();
                 for len in [1, 63, 64, 65, 171, 2048] {
-                    let ours = stripe(&codec, len);
-                    let mut theirs = ours.clone();
-                    theirs[geometry.data()..]
+                    let actual = stripe(&codec, len);
+                    let mut expected = actual.clone();
+                    expected[geometry.data()..]
                         .iter_mut()
                         .for_each(|shard| shard.fill(0));
-                    oracle.encode(&mut theirs).unwrap();
-                    assert_eq!(ours, theirs, "{geometry:?} {} {len}", kernel.name());
+                    oracle.encode(&mut expected).unwrap();
+                    assert_eq!(actual, expected, "{geometry:?} {} {len}", kernel.name());
                 }
             }
         }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_loss_that_leaves_k_shards_is_rebuilt_and_no_other() {
+    fn rebuilds_if_and_only_if_k_shards_remain() {
         for geometry in geometries().filter(|g| g.drives() <= 8) {
             let codec = Codec::new(geometry);
             let shards = stripe(&codec, 67);
@@ -266,8 +266,9 @@ mod tests {
                         })
                     );
                 } else {
-                    let want: Vec<Vec<u8>> = missing.iter().map(|i| shards[*i].clone()).collect();
-                    assert_eq!(result, Ok(want), "{geometry:?} {lost:b}");
+                    let expected: Vec<Vec<u8>> =
+                        missing.iter().map(|i| shards[*i].clone()).collect();
+                    assert_eq!(result, Ok(expected), "{geometry:?} {lost:b}");
                 }
             }
         }
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_may_be_wanted_more_often_than_there_are_drives() {
+    fn rebuild_accepts_duplicate_targets() {
         let codec = Codec::new(Geometry::new(1, 1).unwrap());
         let shards = stripe(&codec, 9);
         let present = [None, Some(shards[1].as_slice())];
@@ -310,8 +311,8 @@ mod tests {
             missing.dedup();
             let present: Vec<Option<&[u8]>> =
                 shards.iter().enumerate().map(|(i, s)| (!missing.contains(&i)).then_some(s.as_slice())).collect();
-            let want: Vec<Vec<u8>> = missing.iter().map(|i| shards[*i].clone()).collect();
-            assert_eq!(rebuilt(&codec, &present, &missing, len), Ok(want));
+            let expected: Vec<Vec<u8>> = missing.iter().map(|i| shards[*i].clone()).collect();
+            assert_eq!(rebuilt(&codec, &present, &missing, len), Ok(expected));
         }
     }
 }

@@ -33,7 +33,7 @@ use types::{DataId, DeploymentId, Geometry};
 const CONTEXT: &str = "sarsen 2026-11-23 shard frames v1";
 
 /// The bytes of a frame before the shard's own: its hash.
-pub const FRAME_HEAD_LEN: usize = 32;
+pub const FRAME_HEADER_LEN: usize = 32;
 
 /// Where a shard belongs within its part. The shard's length completes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,39 +56,39 @@ impl ShardKey {
     pub fn new(deployment: DeploymentId, data: DataId, part: u32) -> Self {
         let mut material = [0u8; 36];
         let fields = deployment.to_bytes().into_iter().chain(data.to_bytes());
-        for (place, byte) in material.iter_mut().zip(fields.chain(part.to_le_bytes())) {
-            *place = byte;
+        for (dest, byte) in material.iter_mut().zip(fields.chain(part.to_le_bytes())) {
+            *dest = byte;
         }
         Self(blake3::derive_key(CONTEXT, &material))
     }
 
     /// The hash that goes before `shard` in its frame.
-    pub fn seal(&self, id: FrameId, shard: &[u8]) -> [u8; FRAME_HEAD_LEN] {
+    pub fn checksum(&self, id: FrameId, shard: &[u8]) -> [u8; FRAME_HEADER_LEN] {
         *self.hash(id, shard).as_bytes()
     }
 
     /// Whether `head` is the hash of `shard` at this place.
     #[must_use]
-    pub fn verify(&self, id: FrameId, head: &[u8; FRAME_HEAD_LEN], shard: &[u8]) -> bool {
-        self.hash(id, shard) == *head
+    pub fn verify(&self, id: FrameId, checksum: &[u8; FRAME_HEADER_LEN], shard: &[u8]) -> bool {
+        self.hash(id, shard) == *checksum
     }
 
     /// Appends the frame of `shard` to `out`.
     pub fn write_frame(&self, id: FrameId, shard: &[u8], out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.seal(id, shard));
+        out.extend_from_slice(&self.checksum(id, shard));
         out.extend_from_slice(shard);
     }
 
     /// The shard within a whole frame, if it is the one of this place and its length is the
     /// expected one: a frame that is cut short or runs on is as wrong as a flipped bit.
-    pub fn open_frame<'a>(
+    pub fn read_frame<'a>(
         &self,
         id: FrameId,
         shard_len: usize,
         frame: &'a [u8],
     ) -> Option<&'a [u8]> {
-        let (head, shard) = frame.split_first_chunk::<FRAME_HEAD_LEN>()?;
-        (shard.len() == shard_len && self.verify(id, head, shard)).then_some(shard)
+        let (checksum, shard) = frame.split_first_chunk::<FRAME_HEADER_LEN>()?;
+        (shard.len() == shard_len && self.verify(id, checksum, shard)).then_some(shard)
     }
 
     fn hash(&self, id: FrameId, shard: &[u8]) -> blake3::Hash {
@@ -96,15 +96,15 @@ impl ShardKey {
         // the hash covers every byte and ends where the shard does.
         let len = u32::try_from(shard.len()).unwrap_or(u32::MAX);
         let count = |shards: usize| u8::try_from(shards).expect("a set has at most 16 drives");
-        let place = [
+        let position = [
             id.shard,
             count(id.geometry.data()),
             count(id.geometry.parity()),
         ];
         let mut fields = [0u8; 15];
         let values = id.stripe.to_le_bytes().into_iter().chain(len.to_le_bytes());
-        for (slot, byte) in fields.iter_mut().zip(values.chain(place)) {
-            *slot = byte;
+        for (dest, byte) in fields.iter_mut().zip(values.chain(position)) {
+            *dest = byte;
         }
         let frame_key = blake3::keyed_hash(&self.0, &fields);
         blake3::keyed_hash(frame_key.as_bytes(), shard)
@@ -127,7 +127,7 @@ mod tests {
         )
     }
 
-    fn place() -> FrameId {
+    fn frame_id() -> FrameId {
         FrameId {
             stripe: 5,
             shard: 1,
@@ -136,88 +136,91 @@ mod tests {
     }
 
     #[test]
-    fn a_right_shard_in_any_other_place_fails() {
+    fn rejects_valid_shard_at_wrong_position() {
         let shard = [9u8; 100];
-        let head = key(1, 2, 3).seal(place(), &shard);
-        assert!(key(1, 2, 3).verify(place(), &head, &shard));
+        let checksum = key(1, 2, 3).checksum(frame_id(), &shard);
+        assert!(key(1, 2, 3).verify(frame_id(), &checksum, &shard));
         for other in [key(0, 2, 3), key(1, 0, 3), key(1, 2, 0), key(2, 1, 3)] {
-            assert!(!other.verify(place(), &head, &shard));
+            assert!(!other.verify(frame_id(), &checksum, &shard));
         }
-        let elsewhere = [
+        let other_ids = [
             FrameId {
                 stripe: 6,
-                ..place()
+                ..frame_id()
             },
             FrameId {
                 stripe: 5 << 32,
-                ..place()
+                ..frame_id()
             },
             FrameId {
                 shard: 0,
-                ..place()
+                ..frame_id()
             },
             FrameId {
                 geometry: geometry(3, 2),
-                ..place()
+                ..frame_id()
             },
             FrameId {
                 geometry: geometry(2, 1),
-                ..place()
+                ..frame_id()
             },
         ];
-        for id in elsewhere {
-            assert!(!key(1, 2, 3).verify(id, &head, &shard), "{id:?}");
+        for id in other_ids {
+            assert!(!key(1, 2, 3).verify(id, &checksum, &shard), "{id:?}");
         }
     }
 
     #[test]
-    fn every_flipped_bit_fails() {
+    fn detects_any_flipped_bit() {
         let key = key(1, 2, 3);
         let mut frame = Vec::new();
-        key.write_frame(place(), &[0xc3; 70], &mut frame);
-        assert_eq!(key.open_frame(place(), 70, &frame), Some(&[0xc3; 70][..]));
+        key.write_frame(frame_id(), &[0xc3; 70], &mut frame);
+        assert_eq!(
+            key.read_frame(frame_id(), 70, &frame),
+            Some(&[0xc3; 70][..])
+        );
         for bit in 0..frame.len() * 8 {
             let mut flipped = frame.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(key.open_frame(place(), 70, &flipped), None, "bit {bit}");
+            assert_eq!(key.read_frame(frame_id(), 70, &flipped), None, "bit {bit}");
         }
     }
 
     #[test]
-    fn short_and_long_frames_fail_whatever_length_is_expected() {
+    fn rejects_truncated_and_extended_frames() {
         let key = key(1, 2, 3);
         let mut frame = Vec::new();
-        key.write_frame(place(), &[0; 70], &mut frame);
+        key.write_frame(frame_id(), &[0; 70], &mut frame);
         frame.push(0);
-        assert_eq!(key.open_frame(place(), 70, &frame), None);
-        assert_eq!(key.open_frame(place(), 71, &frame), None);
+        assert_eq!(key.read_frame(frame_id(), 70, &frame), None);
+        assert_eq!(key.read_frame(frame_id(), 71, &frame), None);
         for cut in 0..102 {
             assert_eq!(
-                key.open_frame(place(), 70, &frame[..cut]),
+                key.read_frame(frame_id(), 70, &frame[..cut]),
                 None,
                 "cut to {cut}"
             );
             assert_eq!(
-                key.open_frame(place(), cut.saturating_sub(32), &frame[..cut]),
+                key.read_frame(frame_id(), cut.saturating_sub(32), &frame[..cut]),
                 None,
                 "cut to {cut}"
             );
         }
-        assert!(key.open_frame(place(), 70, &frame[..102]).is_some());
+        assert!(key.read_frame(frame_id(), 70, &frame[..102]).is_some());
     }
 
     #[test]
-    fn an_empty_shard_has_a_frame_of_its_own() {
+    fn empty_shard_has_position_dependent_frame() {
         let key = key(1, 2, 3);
         let mut frame = Vec::new();
-        key.write_frame(place(), &[], &mut frame);
-        assert_eq!(frame.len(), FRAME_HEAD_LEN);
-        assert_eq!(key.open_frame(place(), 0, &frame), Some(&[][..]));
+        key.write_frame(frame_id(), &[], &mut frame);
+        assert_eq!(frame.len(), FRAME_HEADER_LEN);
+        assert_eq!(key.read_frame(frame_id(), 0, &frame), Some(&[][..]));
         assert_eq!(
-            key.open_frame(
+            key.read_frame(
                 FrameId {
                     stripe: 0,
-                    ..place()
+                    ..frame_id()
                 },
                 0,
                 &frame
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_what_the_documentation_says() {
+    fn checksum_matches_documented_format() {
         let mut material = vec![1u8; 16];
         material.extend([2; 16]);
         material.extend(3u32.to_le_bytes());
@@ -235,6 +238,6 @@ mod tests {
         let fields = [5, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 1, 2, 2];
         let frame_key = blake3::keyed_hash(&part_key, &fields);
         let hash = blake3::keyed_hash(frame_key.as_bytes(), b"abcd");
-        assert_eq!(key(1, 2, 3).seal(place(), b"abcd"), *hash.as_bytes());
+        assert_eq!(key(1, 2, 3).checksum(frame_id(), b"abcd"), *hash.as_bytes());
     }
 }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_field_is_that_of_the_oracle() {
+    fn field_arithmetic_matches_reference() {
         for a in 0..=u8::MAX {
             for b in 0..=u8::MAX {
                 assert_eq!(multiply(a, b), galois_8::mul(a, b), "{a} · {b}");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_alone_has_no_inverse() {
+    fn only_zero_has_no_inverse() {
         assert_eq!(invert(0), None);
         for a in 1..=u8::MAX {
             assert_eq!(multiply(a, invert(a).unwrap()), 1, "{a}");

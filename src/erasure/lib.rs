@@ -19,7 +19,7 @@ mod stripe;
 
 pub use codec::Codec;
 pub use error::Error;
-pub use frame::{FRAME_HEAD_LEN, FrameId, ShardKey};
+pub use frame::{FRAME_HEADER_LEN, FrameId, ShardKey};
 pub use kernel::Kernel;
 pub use md5::Md5;
 pub use selftest::self_test;

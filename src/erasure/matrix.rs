@@ -4,63 +4,63 @@ use types::Geometry;
 
 use crate::galois::{invert as invert_element, multiply as multiply_elements, power};
 
-const SIDE_MAX: usize = Geometry::DRIVES_MAX;
+const DIMENSION_MAX: usize = Geometry::DRIVES_MAX;
 
 /// The coefficients of one output, one for each input; zero beyond the inputs.
-pub(crate) type Row = [u8; SIDE_MAX];
+pub(crate) type MatrixRow = [u8; DIMENSION_MAX];
 
 /// A matrix of at most 16 × 16 elements; the caller knows how much of it counts.
-pub(crate) type Matrix = [Row; SIDE_MAX];
+pub(crate) type Matrix = [MatrixRow; DIMENSION_MAX];
 
 /// An empty matrix.
-pub(crate) const ZERO: Matrix = [[0; SIDE_MAX]; SIDE_MAX];
+pub(crate) const ZERO: Matrix = [[0; DIMENSION_MAX]; DIMENSION_MAX];
 
 /// The N × k matrix that maps data to all shards: the Vandermonde matrix `V[r][c] = r^c`, times
 /// the inverse of its top k × k block. The top is therefore the identity and data shards are the
 /// data. The same as reed-solomon-erasure's and klauspost's default.
-pub(crate) fn encoding(geometry: Geometry) -> Matrix {
-    let side = geometry.data();
+pub(crate) fn encoding_matrix(geometry: Geometry) -> Matrix {
+    let size = geometry.data();
     let mut vandermonde = ZERO;
     for (row, element) in vandermonde.iter_mut().zip(0u8..).take(geometry.drives()) {
-        for (column, cell) in row.iter_mut().enumerate().take(side) {
+        for (column, cell) in row.iter_mut().enumerate().take(size) {
             *cell = power(element, column);
         }
     }
-    let top = invert(&vandermonde, side)
+    let top = invert(&vandermonde, size)
         .expect("the rows of a Vandermonde matrix over distinct elements are independent");
-    multiply(&vandermonde, &top, side)
+    multiply(&vandermonde, &top, size)
 }
 
 /// `left · right`, where `side` columns of `left` meet `side` rows of `right`.
-fn multiply(left: &Matrix, right: &Matrix, side: usize) -> Matrix {
-    left.map(|row| multiply_row(&row, right, side))
+fn multiply(left: &Matrix, right: &Matrix, size: usize) -> Matrix {
+    left.map(|row| multiply_row(&row, right, size))
 }
 
 /// `row · right`, where `side` elements of `row` meet `side` rows of `right`.
-pub(crate) fn multiply_row(row: &Row, right: &Matrix, side: usize) -> Row {
-    let mut product = [0; SIDE_MAX];
-    for (coefficient, addend) in row.iter().zip(right).take(side) {
+pub(crate) fn multiply_row(row: &MatrixRow, right: &Matrix, size: usize) -> MatrixRow {
+    let mut product = [0; DIMENSION_MAX];
+    for (coefficient, addend) in row.iter().zip(right).take(size) {
         add_scaled(&mut product, *coefficient, addend);
     }
     product
 }
 
 /// The inverse of the top left `side` × `side` block, by Gauss and Jordan; `None` if singular.
-pub(crate) fn invert(matrix: &Matrix, side: usize) -> Option<Matrix> {
+pub(crate) fn invert(matrix: &Matrix, size: usize) -> Option<Matrix> {
     let mut work = *matrix;
     let mut inverse = ZERO;
-    for (at, row) in inverse.iter_mut().enumerate() {
-        row[at] = 1;
+    for (index, row) in inverse.iter_mut().enumerate() {
+        row[index] = 1;
     }
-    for pivot in 0..side {
-        let found = (pivot..side).find(|row| work[*row][pivot] != 0)?;
+    for pivot in 0..size {
+        let found = (pivot..size).find(|row| work[*row][pivot] != 0)?;
         work.swap(pivot, found);
         inverse.swap(pivot, found);
         let scale = invert_element(work[pivot][pivot])?;
         scale_row(&mut work[pivot], scale);
         scale_row(&mut inverse[pivot], scale);
         let (pivot_work, pivot_inverse) = (work[pivot], inverse[pivot]);
-        for row in (0..side).filter(|row| *row != pivot) {
+        for row in (0..size).filter(|row| *row != pivot) {
             let factor = work[row][pivot];
             add_scaled(&mut work[row], factor, &pivot_work);
             add_scaled(&mut inverse[row], factor, &pivot_inverse);
@@ -69,7 +69,7 @@ pub(crate) fn invert(matrix: &Matrix, side: usize) -> Option<Matrix> {
     Some(inverse)
 }
 
-fn scale_row(row: &mut Row, factor: u8) {
+fn scale_row(row: &mut MatrixRow, factor: u8) {
     if factor == 1 {
         return;
     }
@@ -78,7 +78,7 @@ fn scale_row(row: &mut Row, factor: u8) {
     }
 }
 
-fn add_scaled(out: &mut Row, factor: u8, addend: &Row) {
+fn add_scaled(out: &mut MatrixRow, factor: u8, addend: &MatrixRow) {
     if factor == 0 {
         return; // Most factors: data shards that are there need no solving.
     }
@@ -92,18 +92,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_singular_matrix_has_no_inverse() {
+    fn singular_matrix_has_no_inverse() {
         let mut twice = ZERO;
-        twice[0] = [3; SIDE_MAX];
-        twice[1] = [3; SIDE_MAX];
+        twice[0] = [3; DIMENSION_MAX];
+        twice[1] = [3; DIMENSION_MAX];
         assert!(invert(&twice, 2).is_none());
         assert!(invert(&ZERO, 1).is_none());
     }
 
     #[test]
-    fn a_matrix_times_its_inverse_is_one() {
+    fn product_with_inverse_is_identity() {
         let geometry = Geometry::new(8, 8).unwrap();
-        let all = encoding(geometry);
+        let all = encoding_matrix(geometry);
         let mut parity = ZERO;
         parity[..8].copy_from_slice(&all[8..]);
         let inverse = invert(&parity, 8).unwrap();
@@ -116,9 +116,9 @@ mod tests {
     }
 
     #[test]
-    fn data_shards_are_the_data() {
+    fn encoding_is_systematic() {
         for (k, m) in [(1, 0), (1, 2), (12, 4), (8, 8), (16, 0)] {
-            let matrix = encoding(Geometry::new(k, m).unwrap());
+            let matrix = encoding_matrix(Geometry::new(k, m).unwrap());
             for (r, row) in matrix.iter().enumerate().take(usize::from(k)) {
                 for (c, cell) in row.iter().enumerate() {
                     assert_eq!(*cell, u8::from(r == c), "{k}+{m}");

@@ -12,7 +12,7 @@ use crate::md5::Md5;
 const SHARD_LEN: usize = 333;
 
 /// `(k, m, BLAKE3 of all parity shards in order)`: what reed-solomon-erasure 6 computes too.
-const PARITY: [(u8, u8, &str); 6] = [
+const PARITY_VECTORS: [(u8, u8, &str); 6] = [
     (
         1,
         2,
@@ -46,17 +46,18 @@ const PARITY: [(u8, u8, &str); 6] = [
 ];
 
 /// The frame hash of the first data shard, as the documentation of frames defines it.
-const FRAME: &str = "0038a4587448c7c17ddd63dfb97158556c398713b479ad58594a2e912e33c75c";
+const EXPECTED_FRAME_HASH: &str =
+    "0038a4587448c7c17ddd63dfb97158556c398713b479ad58594a2e912e33c75c";
 
 /// The MD5 hash of the first data shard.
-const MD5: u128 = 0xa280_41f5_0ff9_fc59_e1b4_9f7f_ca78_72db;
+const EXPECTED_MD5: u128 = 0xa280_41f5_0ff9_fc59_e1b4_9f7f_ca78_72db;
 
 /// Checks that every kernel which this machine might use computes the known parity, gets lost
 /// shards back, and that frames and MD5 have the known hashes. A CPU, a compiler or a build that computes
 /// something else must not write. Takes under a millisecond.
 pub fn self_test() -> Result<(), Error> {
     for kernel in Kernel::available() {
-        for (k, m, parity) in PARITY {
+        for (k, m, parity) in PARITY_VECTORS {
             let failed = |what| Error::SelfTest {
                 what,
                 kernel: kernel.name(),
@@ -83,11 +84,11 @@ fn check_code(codec: &Codec, parity_hash: &str) -> Result<(), &'static str> {
     let mut shards: Vec<[u8; SHARD_LEN]> = (0..n).map(pattern).collect();
     let (data, parity) = shards.split_at_mut(k);
     let data: Vec<&[u8]> = data.iter().map(|shard| shard.as_slice()).collect();
-    let mut places: Vec<&mut [u8]> = parity
+    let mut outputs: Vec<&mut [u8]> = parity
         .iter_mut()
         .map(|shard| shard.as_mut_slice())
         .collect();
-    codec.encode(&data, &mut places).map_err(|_| "encoding")?;
+    codec.encode(&data, &mut outputs).map_err(|_| "encoding")?;
     let mut hasher = blake3::Hasher::new();
     for shard in parity {
         hasher.update(shard);
@@ -100,17 +101,20 @@ fn check_code(codec: &Codec, parity_hash: &str) -> Result<(), &'static str> {
     let present: Vec<Option<&[u8]>> = shards
         .iter()
         .enumerate()
-        .map(|(at, shard)| (at >= n - k).then_some(shard.as_slice()))
+        .map(|(index, shard)| (index >= n - k).then_some(shard.as_slice()))
         .collect();
-    let mut found = vec![[0u8; SHARD_LEN]; n - k];
-    let mut places: Vec<&mut [u8]> = found.iter_mut().map(|shard| shard.as_mut_slice()).collect();
+    let mut rebuilt = vec![[0u8; SHARD_LEN]; n - k];
+    let mut outputs: Vec<&mut [u8]> = rebuilt
+        .iter_mut()
+        .map(|shard| shard.as_mut_slice())
+        .collect();
     codec
-        .rebuild(&present, &lost, &mut places)
+        .rebuild(&present, &lost, &mut outputs)
         .map_err(|_| "rebuilding")?;
-    if found
+    if rebuilt
         .iter()
         .zip(&shards)
-        .all(|(found, shard)| found == shard)
+        .all(|(rebuilt, shard)| rebuilt == shard)
     {
         Ok(())
     } else {
@@ -135,8 +139,10 @@ fn check_frame() -> Result<(), Error> {
         geometry,
     };
     let shard = pattern(0);
-    let head = key.seal(id, &shard);
-    if blake3::Hash::from_bytes(head).to_hex().as_str() != FRAME || !key.verify(id, &head, &shard) {
+    let checksum = key.checksum(id, &shard);
+    if blake3::Hash::from_bytes(checksum).to_hex().as_str() != EXPECTED_FRAME_HASH
+        || !key.verify(id, &checksum, &shard)
+    {
         return Err(failed("frame hash"));
     }
     Ok(())
@@ -146,11 +152,11 @@ fn check_md5() -> Result<(), Error> {
     // One more than any kernel takes side by side, so that the last goes alone.
     let mut streams = vec![Md5::new(); Md5::lanes() + 1];
     let pieces = [pattern(0)];
-    Md5::update_together(streams.iter_mut().map(|stream| (stream, &pieces[..])));
-    let right = streams
+    Md5::update_many(streams.iter_mut().map(|stream| (stream, &pieces[..])));
+    let all_match = streams
         .into_iter()
-        .all(|stream| stream.finalize() == MD5.to_be_bytes());
-    right.then_some(()).ok_or(Error::SelfTest {
+        .all(|stream| stream.finalize() == EXPECTED_MD5.to_be_bytes());
+    all_match.then_some(()).ok_or(Error::SelfTest {
         what: "hash",
         kernel: "md5",
     })
@@ -163,21 +169,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_passes() {
+    fn self_test_passes() {
         assert_eq!(self_test(), Ok(()));
     }
 
     #[test]
-    fn a_wrong_parity_byte_is_noticed() {
+    fn detects_wrong_parity() {
         let codec = Codec::new(Geometry::new(2, 2).unwrap());
-        assert_eq!(check_code(&codec, PARITY[0].2), Err("parity bytes"));
+        assert_eq!(check_code(&codec, PARITY_VECTORS[0].2), Err("parity bytes"));
     }
 
     #[test]
-    fn the_known_parity_is_that_of_the_oracle() {
-        for (k, m, hash) in PARITY {
+    fn parity_vectors_match_reference() {
+        for (k, m, hash) in PARITY_VECTORS {
             let (k, m) = (usize::from(k), usize::from(m));
-            let mut shards: Vec<Vec<u8>> = (0..k + m).map(|at| pattern(at).to_vec()).collect();
+            let mut shards: Vec<Vec<u8>> =
+                (0..k + m).map(|index| pattern(index).to_vec()).collect();
             ReedSolomon::new(k, m).unwrap().encode(&mut shards).unwrap();
             let parity: Vec<u8> = shards[k..].concat();
             assert_eq!(blake3::hash(&parity).to_hex().as_str(), hash, "{k}+{m}");

@@ -9,14 +9,14 @@ use std::ops::Range;
 
 use types::{ByteRange, Geometry};
 
-use crate::frame::FRAME_HEAD_LEN;
+use crate::frame::FRAME_HEADER_LEN;
 
 /// The bytes of object data in each stripe but the last.
 pub const BLOCK_LEN: usize = 1 << 20;
 
-const BLOCK: u64 = 1 << 20;
-const HEAD: u64 = 32;
-const _: () = assert!(FRAME_HEAD_LEN == 32 && BLOCK_LEN == 1 << 20);
+const BLOCK_LEN_U64: u64 = 1 << 20;
+const HEADER_LEN_U64: u64 = 32;
+const _: () = assert!(FRAME_HEADER_LEN == 32 && BLOCK_LEN == 1 << 20);
 
 /// The shape of `len` bytes coded by one geometry. Lengths near 2^64, which no object has,
 /// saturate instead of overflowing.
@@ -45,16 +45,16 @@ impl Layout {
 
     /// How many stripes there are.
     pub fn stripes(&self) -> u64 {
-        self.len.div_ceil(BLOCK)
+        self.len.div_ceil(BLOCK_LEN_U64)
     }
 
     /// The bytes of object data in a stripe; 0 past the end.
     pub fn block_len(&self, stripe: u64) -> usize {
-        let left = self
+        let remaining = self
             .len
-            .saturating_sub(stripe.saturating_mul(BLOCK))
-            .min(BLOCK);
-        usize::try_from(left).expect("a block has at most 2^20 bytes")
+            .saturating_sub(stripe.saturating_mul(BLOCK_LEN_U64))
+            .min(BLOCK_LEN_U64);
+        usize::try_from(remaining).expect("a block has at most 2^20 bytes")
     }
 
     /// The bytes of each shard of a stripe; 0 past the end.
@@ -66,7 +66,7 @@ impl Layout {
     pub fn frame_len(&self, stripe: u64) -> usize {
         match self.shard_len(stripe) {
             0 => 0,
-            shard => FRAME_HEAD_LEN + shard,
+            shard => FRAME_HEADER_LEN + shard,
         }
     }
 
@@ -93,19 +93,19 @@ impl Layout {
         let layout = *self;
         let end = range.end.min(self.len);
         let stripes = if range.start < end {
-            range.start / BLOCK..end.div_ceil(BLOCK)
+            range.start / BLOCK_LEN_U64..end.div_ceil(BLOCK_LEN_U64)
         } else {
             0..0
         };
         stripes.map(move |stripe| {
-            let base = stripe * BLOCK;
-            let within = |at: u64| {
-                let at = at.saturating_sub(base).min(BLOCK);
-                usize::try_from(at).expect("a block has at most 2^20 bytes")
+            let base = stripe * BLOCK_LEN_U64;
+            let relative = |offset: u64| {
+                let offset = offset.saturating_sub(base).min(BLOCK_LEN_U64);
+                usize::try_from(offset).expect("a block has at most 2^20 bytes")
             };
             StripeSpan {
                 stripe,
-                bytes: within(range.start)..within(end),
+                bytes: relative(range.start)..relative(end),
                 shard_len: layout.shard_len(stripe),
             }
         })
@@ -113,7 +113,7 @@ impl Layout {
 
     fn full_frame_len(&self) -> u64 {
         let data = u64::try_from(self.geometry.data()).unwrap_or(u64::MAX);
-        HEAD + BLOCK.div_ceil(data)
+        HEADER_LEN_U64 + BLOCK_LEN_U64.div_ceil(data)
     }
 }
 
@@ -127,10 +127,10 @@ impl StripeSpan {
     }
 
     /// The bytes of the span within one data shard; empty where the shard holds none of it.
-    pub fn of_shard(&self, shard: usize) -> Range<usize> {
+    pub fn range_in_shard(&self, shard: usize) -> Range<usize> {
         let base = shard.saturating_mul(self.shard_len);
-        let within = |at: usize| at.saturating_sub(base).min(self.shard_len);
-        within(self.bytes.start)..within(self.bytes.end)
+        let relative = |offset: usize| offset.saturating_sub(base).min(self.shard_len);
+        relative(self.bytes.start)..relative(self.bytes.end)
     }
 }
 
@@ -147,20 +147,20 @@ mod tests {
     }
 
     /// The place of one byte by the definition: its stripe, its shard, its offset in the shard.
-    fn place(layout: Layout, at: u64) -> (u64, usize, usize) {
-        let stripe = at / MIB;
+    fn locate_byte(layout: Layout, offset: u64) -> (u64, usize, usize) {
+        let stripe = offset / MIB;
         let block_end = (stripe * MIB + MIB).min(layout.len);
         let shard_len = (block_end - stripe * MIB).div_ceil(layout.geometry.data() as u64);
-        let within = at - stripe * MIB;
+        let relative = offset - stripe * MIB;
         (
             stripe,
-            (within / shard_len) as usize,
-            (within % shard_len) as usize,
+            (relative / shard_len) as usize,
+            (relative % shard_len) as usize,
         )
     }
 
     #[test]
-    fn no_bytes_have_no_stripes() {
+    fn empty_data_has_no_stripes() {
         let empty = layout(2, 2, 0);
         assert_eq!(
             (empty.stripes(), empty.file_len(), empty.frame_offset(0)),
@@ -170,12 +170,12 @@ mod tests {
             (empty.block_len(0), empty.shard_len(0), empty.frame_len(0)),
             (0, 0, 0)
         );
-        assert_eq!(empty.spans(ByteRange::whole(0)).count(), 0);
-        assert_eq!(empty.spans(ByteRange::whole(10)).count(), 0);
+        assert_eq!(empty.spans(ByteRange::full(0)).count(), 0);
+        assert_eq!(empty.spans(ByteRange::full(10)).count(), 0);
     }
 
     #[test]
-    fn shard_files_have_these_lengths() {
+    fn shard_file_lengths_are_stable() {
         // (k, m, object, shard file)
         let table = [
             (1, 0, 1, 33),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_no_object_has_saturate() {
+    fn huge_lengths_saturate() {
         let huge = layout(1, 0, u64::MAX);
         assert_eq!(huge.file_len(), u64::MAX);
         assert_eq!(huge.frame_len(u64::MAX), 0);
@@ -210,8 +210,12 @@ mod tests {
 
     fn layouts() -> impl Strategy<Value = Layout> {
         (1u8..=16, any::<u8>(), 0u64..6 * MIB).prop_map(|(k, m, len)| {
-            let most = (16 - k).min(k + 1);
-            let m = if most == 0 { 0 } else { m % (most + 1) };
+            let max_parity = (16 - k).min(k + 1);
+            let m = if max_parity == 0 {
+                0
+            } else {
+                m % (max_parity + 1)
+            };
             let geometry = Geometry::new(k, m).unwrap_or(Geometry::new(k, 0).unwrap());
             // A third of the lengths lie next to a block's edge.
             let len = if len % 3 == 0 {
@@ -226,22 +230,22 @@ mod tests {
     proptest! {
         #[test]
         fn frames_tile_the_file(layout in layouts()) {
-            let mut at = 0;
+            let mut offset = 0;
             let mut data = 0;
             for stripe in 0..layout.stripes() {
-                prop_assert_eq!(layout.frame_offset(stripe), at);
+                prop_assert_eq!(layout.frame_offset(stripe), offset);
                 prop_assert!(layout.block_len(stripe) > 0);
                 prop_assert_eq!(layout.frame_len(stripe), 32 + layout.shard_len(stripe));
-                at += layout.frame_len(stripe) as u64;
+                offset += layout.frame_len(stripe) as u64;
                 data += layout.block_len(stripe) as u64;
             }
-            prop_assert_eq!((at, data), (layout.file_len(), layout.len));
+            prop_assert_eq!((offset, data), (layout.file_len(), layout.len));
             prop_assert_eq!(layout.frame_offset(layout.stripes()), layout.file_len());
             prop_assert_eq!(layout.frame_len(layout.stripes()), 0);
         }
 
         #[test]
-        fn spans_name_exactly_the_bytes_of_the_range(
+        fn spans_cover_exactly_the_range(
             layout in layouts(),
             start in 0u64..7 * MIB,
             len in 0u64..3000,
@@ -249,24 +253,24 @@ mod tests {
             // Windows around a shard's or a block's edge matter most.
             let start = if start % 2 == 0 { (start / MIB * MIB).saturating_sub(start % 3000) } else { start };
             let range = ByteRange { start, end: start + len };
-            let want: Vec<_> = (range.start..range.end.min(layout.len)).map(|at| place(layout, at)).collect();
-            let mut got = Vec::new();
+            let expected: Vec<_> = (range.start..range.end.min(layout.len)).map(|offset| locate_byte(layout, offset)).collect();
+            let mut actual = Vec::new();
             for span in layout.spans(range) {
                 prop_assert!(!span.bytes.is_empty() && span.bytes.end <= layout.block_len(span.stripe));
                 for shard in 0..layout.geometry.data() {
-                    let bytes = span.of_shard(shard);
+                    let bytes = span.range_in_shard(shard);
                     prop_assert_eq!(!bytes.is_empty(), span.shards().contains(&shard));
-                    got.extend(bytes.map(|at| (span.stripe, shard, at)));
+                    actual.extend(bytes.map(|offset| (span.stripe, shard, offset)));
                 }
             }
-            prop_assert_eq!(got, want);
+            prop_assert_eq!(actual, expected);
         }
 
         #[test]
         fn whole_objects_are_covered_once(layout in layouts()) {
-            let total: u64 = layout.spans(ByteRange::whole(u64::MAX)).map(|s| s.bytes.len() as u64).sum();
+            let total: u64 = layout.spans(ByteRange::full(u64::MAX)).map(|s| s.bytes.len() as u64).sum();
             prop_assert_eq!(total, layout.len);
-            prop_assert_eq!(layout.spans(ByteRange::whole(u64::MAX)).count() as u64, layout.stripes());
+            prop_assert_eq!(layout.spans(ByteRange::full(u64::MAX)).count() as u64, layout.stripes());
         }
     }
 }

@@ -5,14 +5,15 @@
 mod error;
 mod keyring;
 mod server;
-mod traceless;
+mod zeroizing;
 
 pub use error::Error;
 pub use keyring::{
-    BUILT_IN, BUILT_IN_KEY, Health, Keyring, NAME_LEN_MAX, StaticKeys, Used, newest_path,
+    BUILT_IN, BUILT_IN_KEY, KeySourceHealth, Keyring, NAME_LEN_MAX, StaticKeys, UsedMasterKeys,
+    newest_key_path,
 };
 pub use server::{
     AwsConfig, AwsCredentials, AwsLogin, AzureLogin, ClientCertificate, Credential, GcpLogin,
-    Generated, KeyServer, ServerConfig, Service, ServiceAccount, VaultConfig, VaultLogin,
+    GeneratedKey, KeyServer, ServerConfig, Service, ServiceAccount, VaultConfig, VaultLogin,
 };
-pub use traceless::handles_keys;
+pub use zeroizing::is_handling_keys;

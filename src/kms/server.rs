@@ -16,7 +16,7 @@ mod vault;
 mod wrap;
 
 use async_trait::async_trait;
-use seal::OuterKey;
+use crypto::KeyEncryptionKey;
 
 use crate::Error;
 pub use aws::{AwsConfig, AwsCredentials, AwsLogin};
@@ -24,14 +24,14 @@ pub use azure::AzureLogin;
 pub use certificate::ClientCertificate;
 pub use config::{ServerConfig, Service};
 pub use gcp::{GcpLogin, ServiceAccount};
-use name::Name;
+use name::KeyName;
 pub use session::Credential;
 pub use vault::{VaultConfig, VaultLogin};
 
 /// A fresh key, and the form in which it may be stored.
-pub struct Generated {
+pub struct GeneratedKey {
     /// The key.
-    pub key: OuterKey,
+    pub key: KeyEncryptionKey,
     /// The key, encrypted by a master key.
     pub wrapped: Vec<u8>,
 }
@@ -49,20 +49,25 @@ pub trait KeyServer: Send + Sync {
     fn default_key(&self) -> &str;
 
     /// What is the same on two nodes if they put new objects under the same keys. No secret.
-    fn setup(&self) -> String {
+    fn config_id(&self) -> String {
         format!("{}/{}", self.kind(), self.default_key())
     }
 
     /// The one name by which policies know a master key, if there are several ways to name it.
-    async fn proper_name(&self, name: &str) -> Result<String, Error> {
+    async fn canonical_name(&self, name: &str) -> Result<String, Error> {
         Ok(name.to_owned())
     }
 
     /// Makes a key under the newest version of master key `name`, bound to `context`. Never creates the master key.
-    async fn generate(&self, name: &str, context: &[u8]) -> Result<Generated, Error>;
+    async fn generate(&self, name: &str, context: &[u8]) -> Result<GeneratedKey, Error>;
 
     /// Unwraps a key that [`generate`](Self::generate) made with the same name and context.
-    async fn decrypt(&self, name: &str, wrapped: &[u8], context: &[u8]) -> Result<OuterKey, Error>;
+    async fn decrypt(
+        &self,
+        name: &str,
+        wrapped: &[u8],
+        context: &[u8],
+    ) -> Result<KeyEncryptionKey, Error>;
 
     /// Creates a master key. Never replaces one.
     async fn create(&self, name: &str) -> Result<(), Error>;
@@ -76,28 +81,28 @@ pub trait KeyServer: Send + Sync {
 
 /// One vendor's API: a single attempt at each call of [`KeyServer`].
 #[async_trait]
-trait Api: Send + Sync {
+trait VendorApi: Send + Sync {
     /// Whether the vendor allows this character inside of a key's name.
-    fn allows(&self, character: char) -> bool {
-        name::is_plain(character)
+    fn is_name_char(&self, character: char) -> bool {
+        name::is_url_safe(character)
     }
 
-    async fn proper_name(&self, name: Name<'_>) -> Result<String, Error> {
+    async fn canonical_name(&self, name: KeyName<'_>) -> Result<String, Error> {
         Ok(name.to_string())
     }
 
-    async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error>;
+    async fn generate(&self, name: KeyName<'_>, context: &[u8]) -> Result<GeneratedKey, Error>;
 
     async fn decrypt(
         &self,
-        name: Name<'_>,
+        name: KeyName<'_>,
         wrapped: &[u8],
         context: &[u8],
-    ) -> Result<OuterKey, Error>;
+    ) -> Result<KeyEncryptionKey, Error>;
 
-    async fn create(&self, name: Name<'_>) -> Result<(), Error>;
+    async fn create(&self, name: KeyName<'_>) -> Result<(), Error>;
 
-    async fn rotate(&self, name: Name<'_>) -> Result<(), Error>;
+    async fn rotate(&self, name: KeyName<'_>) -> Result<(), Error>;
 
     async fn list(&self) -> Result<Vec<String>, Error>;
 }

@@ -7,7 +7,7 @@ pub(crate) const DRIVES_MAX: usize = 65_536;
 
 /// All that an argument stands for: itself, if it has no ellipsis.
 pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
-    match Pattern::is_meant(argument) {
+    match Pattern::is_pattern(argument) {
         true => Ok(Pattern::parse(argument)?.expand()),
         false => Ok(vec![argument.to_owned()]),
     }
@@ -17,80 +17,82 @@ pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
 #[derive(Debug)]
 pub(crate) struct Pattern {
     /// The text before each range.
-    heads: Vec<String>,
+    prefixes: Vec<String>,
     /// What each range stands for, in order; as many as `heads`.
     ranges: Vec<Vec<String>>,
     /// The text after the last range.
-    tail: String,
+    suffix: String,
 }
 
 impl Pattern {
     /// Whether an argument is to be read as a pattern at all. A stray brace counts, so that a
     /// mistyped ellipsis is refused and never becomes a directory of that name.
-    pub(crate) fn is_meant(argument: &str) -> bool {
+    pub(crate) fn is_pattern(argument: &str) -> bool {
         argument.contains(['{', '}']) || argument.contains("...")
     }
 
     /// Takes an argument apart; every brace must belong to an ellipsis.
     pub(crate) fn parse(argument: &str) -> Result<Self, Error> {
-        let wrong = || Error::Ellipsis {
+        let invalid = || Error::Ellipsis {
             argument: argument.to_owned(),
         };
-        let mut heads = Vec::new();
+        let mut prefixes = Vec::new();
         let mut ranges = Vec::new();
         let mut rest = argument;
         let mut drives = 1usize;
-        while let Some((head, after)) = rest.split_once('{') {
-            let (body, next) = after.split_once('}').ok_or_else(wrong)?;
+        while let Some((prefix, after)) = rest.split_once('{') {
+            let (body, next) = after.split_once('}').ok_or_else(invalid)?;
             let values = expand_range(argument, body)?;
             drives = drives.saturating_mul(values.len());
             if drives > DRIVES_MAX {
-                return Err(too_many(argument));
+                return Err(too_many_drives(argument));
             }
-            heads.push(head.to_owned());
+            prefixes.push(prefix.to_owned());
             ranges.push(values);
             rest = next;
         }
-        let literal = heads.iter().map(String::as_str).chain([rest]);
-        if ranges.is_empty() || literal.into_iter().any(Self::is_meant) {
-            return Err(wrong());
+        let literal = prefixes.iter().map(String::as_str).chain([rest]);
+        if ranges.is_empty() || literal.into_iter().any(Self::is_pattern) {
+            return Err(invalid());
         }
         Ok(Self {
-            heads,
+            prefixes,
             ranges,
-            tail: rest.to_owned(),
+            suffix: rest.to_owned(),
         })
     }
 
     /// How many drives the pattern names.
-    pub(crate) fn drives(&self) -> usize {
+    pub(crate) fn drive_count(&self) -> usize {
         self.ranges.iter().map(Vec::len).product()
     }
 
     /// How many values the left-most range has: what set sizes must be symmetric to.
-    pub(crate) fn leftmost(&self) -> usize {
+    pub(crate) fn leftmost_len(&self) -> usize {
         self.ranges.first().map_or(1, Vec::len)
     }
 
     /// All drives, the left-most range varying fastest: with `host{1...2}/d{1...2}` neighbours
     /// lie on different hosts. The order decides who shares a set.
     pub(crate) fn expand(&self) -> Vec<String> {
-        (0..self.drives()).map(|number| self.name(number)).collect()
+        (0..self.drive_count())
+            .map(|number| self.nth_drive(number))
+            .collect()
     }
 
-    fn name(&self, mut number: usize) -> String {
+    fn nth_drive(&self, mut number: usize) -> String {
         let mut name = String::new();
-        for (head, values) in self.heads.iter().zip(&self.ranges) {
-            name.push_str(head);
+        for (prefix, values) in self.prefixes.iter().zip(&self.ranges) {
+            name.push_str(prefix);
             name.extend(values.get(number % values.len()).map(String::as_str));
             number /= values.len();
         }
-        name.push_str(&self.tail);
+        name.push_str(&self.suffix);
         name
     }
 }
 
-fn too_many(argument: &str) -> Error {
+fn too_many_drives(argument: &str) -> Error {
     Error::TooManyDrives {
         argument: argument.to_owned(),
         max: DRIVES_MAX,
@@ -101,14 +103,14 @@ fn too_many(argument: &str) -> Error {
 /// number. Padded to the width of `last` if `last`, or a `first` of several digits, starts with
 /// zero: `{0...15}` names the pods of a stateful set, which are not padded.
 fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
-    let wrong = || Error::Ellipsis {
+    let invalid = || Error::Ellipsis {
         argument: argument.to_owned(),
     };
-    let (first, last) = body.split_once("...").ok_or_else(wrong)?;
-    let both = |radix| Some((number(first, radix)?, number(last, radix)?));
-    let (hexadecimal, (from, to)) = match both(10) {
+    let (first, last) = body.split_once("...").ok_or_else(invalid)?;
+    let parse_bounds = |radix| Some((parse_bound(first, radix)?, parse_bound(last, radix)?));
+    let (hexadecimal, (from, to)) = match parse_bounds(10) {
         Some(bounds) => (false, bounds),
-        None => (true, both(16).ok_or_else(wrong)?),
+        None => (true, parse_bounds(16).ok_or_else(invalid)?),
     };
     if from > to {
         return Err(Error::EllipsisBackwards {
@@ -118,7 +120,7 @@ fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
         });
     }
     if to - from >= DRIVES_MAX as u64 {
-        return Err(too_many(argument));
+        return Err(too_many_drives(argument));
     }
     let padded = last.starts_with('0') || (first.len() > 1 && first.starts_with('0'));
     let width = if padded { last.len() } else { 1 };
@@ -134,9 +136,9 @@ fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
 
 /// A bound: digits only (`+1` would pass the parser of the standard library), lower-case
 /// hexadecimal as it is written out again.
-fn number(text: &str, radix: u32) -> Option<u64> {
-    let legal = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'a'..=b'f');
-    if text.bytes().all(legal) {
+fn parse_bound(text: &str, radix: u32) -> Option<u64> {
+    let is_digit = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'a'..=b'f');
+    if text.bytes().all(is_digit) {
         u64::from_str_radix(text, radix).ok()
     } else {
         None
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_ellipses_are_refused() {
+    fn rejects_malformed_ellipses() {
         let table = [
             "{1...",
             "1...4}",
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_does_not_run_backwards_nor_without_bound() {
+    fn rejects_reversed_and_oversized_ranges() {
         let backwards = Pattern::parse("d{4...1}").map(|pattern| pattern.expand());
         let error = backwards.unwrap_err();
         assert_eq!(
@@ -203,12 +205,12 @@ mod tests {
             let error = Pattern::parse(argument)
                 .map(|pattern| pattern.expand())
                 .unwrap_err();
-            assert_eq!(error, too_many(argument), "{argument}");
+            assert_eq!(error, too_many_drives(argument), "{argument}");
         }
     }
 
     #[test]
-    fn the_leftmost_range_varies_fastest() {
+    fn leftmost_range_varies_fastest() {
         let names = expand("http://node{1...2}/d{1...3}");
         let expected = [
             "node1/d1", "node2/d1", "node1/d2", "node2/d2", "node1/d3", "node2/d3",
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_decimal_or_hexadecimal_and_padded_by_their_zeroes() {
+    fn expands_decimal_hexadecimal_and_padded_ranges() {
         let table: [(&str, &[&str]); 9] = [
             ("d{1...3}", &["d1", "d2", "d3"]),
             ("d{8...11}", &["d8", "d9", "d10", "d11"]),

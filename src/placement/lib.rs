@@ -7,18 +7,18 @@
 
 mod ellipses;
 mod error;
-mod homes;
+mod leases;
 mod locate;
 mod parity;
 mod pools;
-mod spread;
+mod slot_pools;
 mod strength;
 
 pub use ellipses::expand;
 pub use error::Error;
-pub use homes::{Room, homes, moves, space};
+pub use leases::{LeaseholderId, balance_leases};
 pub use locate::{Location, drive_of, locate, shard_on};
-pub use parity::{Classes, Parity};
-pub use pools::{Pool, pools};
-pub use spread::{Holder, spread};
+pub use parity::{Parity, StorageClasses};
+pub use pools::{Pool, parse_pools};
+pub use slot_pools::{PoolCapacity, assign_pools, plan_slot_moves, pool_weights};
 pub use strength::{PoolStrength, drives_per_node};

@@ -5,7 +5,7 @@
 use types::{BucketId, DeploymentId, ObjectKey, Slot};
 
 /// The second half of the hash key: says what the hash is for.
-const PURPOSE: &[u8; 16] = b"sarsen placement";
+const HASH_DOMAIN: &[u8; 16] = b"sarsen placement";
 
 /// Where a key lives. Fixed for the life of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,13 +15,13 @@ pub struct Location {
     /// By how much the shards are turned against the drives: see [`shard_on`].
     pub rotation: u16,
     /// What draws the set.
-    lot: u64,
+    set_hash: u64,
 }
 
 impl Location {
     /// The number of the key's set within a pool of so many (at least one).
     pub fn set(&self, sets: usize) -> usize {
-        usize::try_from(self.lot % (sets.max(1) as u64)).expect("less than a usize")
+        usize::try_from(self.set_hash % (sets.max(1) as u64)).expect("less than a usize")
     }
 }
 
@@ -30,9 +30,9 @@ impl Location {
 /// and so are independent.
 pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Location {
     let mut hash_key = [0; 32];
-    let (identity, purpose) = hash_key.split_at_mut(16);
+    let (identity, domain) = hash_key.split_at_mut(16);
     identity.copy_from_slice(&deployment.to_bytes());
-    purpose.copy_from_slice(PURPOSE);
+    domain.copy_from_slice(HASH_DOMAIN);
     let mut hasher = blake3::Hasher::new_keyed(&hash_key);
     hasher.update(&bucket.as_u64().to_be_bytes());
     hasher.update(key.as_str().as_bytes());
@@ -41,7 +41,7 @@ pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Lo
     Location {
         slot: Slot::new(u16::from_be_bytes([s0, s1])),
         rotation: u16::from_be_bytes([r0, r1]),
-        lot: u64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
+        set_hash: u64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_never_move() {
+    fn placement_hash_is_stable() {
         // A change of these values would lose every object of every deployment.
         let table = [
             (0, 0, "a", 1, (453, 0, 46855)),
@@ -87,11 +87,11 @@ mod tests {
     }
 
     #[test]
-    fn deployment_bucket_and_key_all_count() {
+    fn hash_depends_on_deployment_bucket_and_key() {
         let base = find(1, 1, "k");
-        assert_ne!(base.lot, find(2, 1, "k").lot);
-        assert_ne!(base.lot, find(1, 2, "k").lot);
-        assert_ne!(base.lot, find(1, 1, "l").lot);
+        assert_ne!(base.set_hash, find(2, 1, "k").set_hash);
+        assert_ne!(base.set_hash, find(1, 2, "k").set_hash);
+        assert_ne!(base.set_hash, find(1, 1, "l").set_hash);
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_drive_holds_one_shard_and_the_inverse_finds_it() {
+    fn drive_to_shard_mapping_is_bijective() {
         for drives in 1..=16 {
             for rotation in [0, 1, 5, 15, 16, 17, 4096, u16::MAX] {
                 let mut seen = vec![false; drives];

@@ -27,17 +27,17 @@ impl FromStr for Parity {
 
 /// The geometries of the two storage classes that S3 clients may name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Classes {
+pub struct StorageClasses {
     /// `STANDARD`.
     pub standard: Geometry,
     /// `REDUCED_REDUNDANCY`.
     pub reduced: Geometry,
 }
 
-impl Classes {
+impl StorageClasses {
     /// Like [`Classes::new`], for sets in which one node has up to `node_drives` drives. The
     /// default parity is raised to cover that node if the other nodes have a majority of the set.
-    pub fn spread(
+    pub fn for_node_layout(
         set_drives: usize,
         node_drives: usize,
         standard: Option<Parity>,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ec_and_a_number_is_a_storage_class() {
+    fn rejects_malformed_storage_class() {
         for text in [
             "", "EC", "EC:", "EC:-1", "EC:+1", "EC: 1", "ec:1", "4", "EC:256", "EC:1 ",
         ] {
@@ -158,16 +158,16 @@ mod tests {
             (17, "EC:0", "EC:0", "a set has 1 to 16 drives, not 17"),
         ];
         for (drives, standard, reduced, message) in table {
-            let error = Classes::new(drives, parity(standard), parity(reduced)).unwrap_err();
+            let error = StorageClasses::new(drives, parity(standard), parity(reduced)).unwrap_err();
             assert_eq!(error.to_string(), message);
         }
     }
 
     #[test]
-    fn default_parity_follows_the_size_of_the_set() {
+    fn default_parity_depends_on_set_size() {
         let table = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4, 4, 4, 4, 4, 4, 4];
         for (drives, parity) in (1..).zip(table) {
-            let classes = Classes::new(drives, None, None).unwrap();
+            let classes = StorageClasses::new(drives, None, None).unwrap();
             assert_eq!(classes.standard.parity(), parity, "{drives}");
             assert_eq!(classes.standard.drives(), drives);
             assert_eq!(
@@ -180,22 +180,28 @@ mod tests {
 
     #[test]
     fn default_parity_covers_one_of_three_nodes() {
-        let of = |set_drives, node_drives, standard| {
-            let classes = Classes::spread(set_drives, node_drives, standard, None);
+        let chosen = |set_drives, node_drives, standard| {
+            let classes = StorageClasses::for_node_layout(set_drives, node_drives, standard, None);
             classes.unwrap().standard.parity()
         };
-        assert_eq!((of(15, 5, None), of(15, 5, parity("EC:4"))), (5, 4));
-        assert_eq!([1, 4, 6, 8, 16].map(|it| of(16, it, None)), [4, 4, 6, 4, 4]);
+        assert_eq!((chosen(15, 5, None), chosen(15, 5, parity("EC:4"))), (5, 4));
+        assert_eq!(
+            [1, 4, 6, 8, 16].map(|it| chosen(16, it, None)),
+            [4, 4, 6, 4, 4]
+        );
     }
 
     #[test]
     fn storage_classes_override_the_default() {
-        let classes = Classes::new(16, parity("EC:8"), parity("EC:2")).unwrap();
+        let classes = StorageClasses::new(16, parity("EC:8"), parity("EC:2")).unwrap();
         assert_eq!(
             (classes.standard.parity(), classes.reduced.parity()),
             (8, 2)
         );
-        let bare = Classes::new(4, parity("EC:0"), None).unwrap();
-        assert_eq!((bare.standard.parity(), bare.reduced.parity()), (0, 0));
+        let no_parity = StorageClasses::new(4, parity("EC:0"), None).unwrap();
+        assert_eq!(
+            (no_parity.standard.parity(), no_parity.reduced.parity()),
+            (0, 0)
+        );
     }
 }

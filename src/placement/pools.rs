@@ -13,7 +13,7 @@ const SET_DRIVES: RangeInclusive<usize> = 2..=16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
     /// The arguments that name it.
-    pub named: String,
+    pub arguments: String,
     /// The sets in order; each names its drives in order. Never empty, all of one size.
     pub sets: Vec<Vec<String>>,
 }
@@ -27,14 +27,14 @@ impl Pool {
 
 /// Reads drive arguments. Each argument with ellipses is one pool; arguments without are
 /// together the first pool. `set_drives` overrides the choice of the set size.
-pub fn pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
+pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
     if arguments.is_empty() {
         return Err(Error::NoDrives);
     }
     if arguments.iter().any(|argument| argument.trim().is_empty()) {
         return Err(Error::EmptyArgument);
     }
-    let is_pattern = |argument: &String| Pattern::is_meant(argument);
+    let is_pattern = |argument: &String| Pattern::is_pattern(argument);
     let first_pattern = arguments.iter().position(is_pattern);
     let (plain, patterns) = arguments.split_at(first_pattern.unwrap_or(arguments.len()));
     if !patterns.iter().all(is_pattern) {
@@ -42,14 +42,14 @@ pub fn pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool
     }
     let mut pools = Vec::new();
     if !plain.is_empty() {
-        let named = plain.join(" ");
+        let joined = plain.join(" ");
         // When a single directory grows, a chosen set size is meant for the new pools.
-        let wanted = set_drives.filter(|_| plain.len() > 1 || patterns.is_empty());
-        let size = set_size(&named, plain.len(), None, wanted)?;
-        pools.push(pool(named, plain, size));
+        let requested = set_drives.filter(|_| plain.len() > 1 || patterns.is_empty());
+        let size = choose_set_size(&joined, plain.len(), None, requested)?;
+        pools.push(split_into_sets(joined, plain, size));
     }
     for pattern in patterns {
-        pools.push(patterned(pattern, set_drives)?);
+        pools.push(pool_from_pattern(pattern, set_drives)?);
     }
     let mut seen = HashSet::new();
     for drive in pools.iter().flat_map(|pool| pool.sets.iter().flatten()) {
@@ -62,42 +62,46 @@ pub fn pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool
     Ok(pools)
 }
 
-fn patterned(argument: &str, set_drives: Option<usize>) -> Result<Pool, Error> {
+fn pool_from_pattern(argument: &str, set_drives: Option<usize>) -> Result<Pool, Error> {
     let pattern = Pattern::parse(argument)?;
-    let size = set_size(
+    let size = choose_set_size(
         argument,
-        pattern.drives(),
-        Some(pattern.leftmost()),
+        pattern.drive_count(),
+        Some(pattern.leftmost_len()),
         set_drives,
     )?;
-    Ok(pool(argument.to_owned(), &pattern.expand(), size))
+    Ok(split_into_sets(
+        argument.to_owned(),
+        &pattern.expand(),
+        size,
+    ))
 }
 
-fn pool(named: String, drives: &[String], set_drives: usize) -> Pool {
+fn split_into_sets(arguments: String, drives: &[String], set_drives: usize) -> Pool {
     Pool {
-        named,
+        arguments,
         sets: drives.chunks(set_drives).map(<[String]>::to_vec).collect(),
     }
 }
 
 /// The largest size that divides the drives and is symmetric to the left-most range, so that
 /// every host gives the same number of drives to a set. One drive is a set by itself.
-fn set_size(
+fn choose_set_size(
     argument: &str,
     drives: usize,
     leftmost: Option<usize>,
-    wanted: Option<usize>,
+    requested: Option<usize>,
 ) -> Result<usize, Error> {
-    if let Some(wanted) = wanted {
-        let alone = wanted == 1 && drives == 1;
-        if alone || (SET_DRIVES.contains(&wanted) && drives.is_multiple_of(wanted)) {
-            return Ok(wanted);
+    if let Some(requested) = requested {
+        let single_drive = requested == 1 && drives == 1;
+        if single_drive || (SET_DRIVES.contains(&requested) && drives.is_multiple_of(requested)) {
+            return Ok(requested);
         }
         let argument = argument.to_owned();
         return Err(Error::SetSize {
             argument,
             drives,
-            set_drives: wanted,
+            set_drives: requested,
         });
     }
     if drives == 1 {
@@ -124,7 +128,7 @@ mod tests {
 
     fn read(line: &str, set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
         let arguments: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        pools(&arguments, set_drives)
+        parse_pools(&arguments, set_drives)
     }
 
     fn shape(line: &str, set_drives: Option<usize>) -> Vec<(usize, usize)> {
@@ -133,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_forms_no_pools_is_refused_in_one_line() {
+    fn invalid_arguments_give_one_line_errors() {
         let table = [
             ("", None, "no drives: name at least one directory"),
             (
@@ -191,11 +195,14 @@ mod tests {
                 "{line}"
             );
         }
-        assert_eq!(pools(&[" ".to_owned()], None), Err(Error::EmptyArgument));
+        assert_eq!(
+            parse_pools(&[" ".to_owned()], None),
+            Err(Error::EmptyArgument)
+        );
     }
 
     #[test]
-    fn set_sizes_are_those_of_existing_command_lines() {
+    fn automatic_set_sizes_are_stable() {
         // (arguments, sets, drives of each)
         let table = [
             ("/d{1...27}", 3, 9),
@@ -226,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_set_size_can_be_chosen() {
+    fn set_size_can_be_overridden() {
         assert_eq!(shape("/d{1...16}", Some(4)), [(4, 4)]);
         assert_eq!(
             shape("h{1...3}/d{1...4}", Some(2)),
@@ -251,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_take_neighbours_in_the_expanded_order() {
+    fn sets_consist_of_adjacent_drives() {
         let pools = read("h{1...2}/d{1...4}", Some(4)).unwrap();
         assert_eq!(
             pools[0].sets,

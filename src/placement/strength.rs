@@ -74,12 +74,13 @@ pub fn drives_per_node(nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Classes;
+    use crate::StorageClasses;
 
     #[test]
-    fn a_pool_is_weaker_if_it_tolerates_fewer_failures_of_any_kind() {
+    fn pool_is_weaker_if_it_tolerates_fewer_failures_of_any_kind() {
         let strength = |(nodes, drives): (usize, usize)| {
-            let classes = Classes::spread(nodes * drives, drives, None, None).unwrap();
+            let classes =
+                StorageClasses::for_node_layout(nodes * drives, drives, None, None).unwrap();
             let owners = (1..).take(nodes).map(NodeId::new).cycle();
             PoolStrength::of_set(classes.standard, owners.take(nodes * drives))
         };

@@ -3,13 +3,13 @@
 
 use types::Geometry;
 
-use crate::ballot::Ballot;
-use crate::history::Decided;
-use crate::places::Places;
+use crate::drive_mask::DriveMask;
+use crate::history::DecidedRecord;
+use crate::responses::QuorumResponses;
 
 /// What is known of one drive's shard of one data id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shard {
+pub enum ShardHealth {
     /// Read and verified, whole.
     Good,
     /// Missing, short, long, foreign or flipped: positively not there.
@@ -22,167 +22,180 @@ pub enum Shard {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealPlan {
     /// All drives of the set have the row and a good shard: a recount that may be called healed.
-    Whole,
+    Healthy,
     /// Rebuild from the sources, then commit the same row again under the holder's fence on
     /// those that lack it or its shard. Each success counts for itself.
     Repair {
         /// Good shards (or rows, where there are no shards), at least k; of a tombstone, maybe none.
-        sources: Places,
+        sources: DriveMask,
         /// Who gets it again.
-        stale: Places,
+        targets: DriveMask,
     },
     /// Nothing can be done before these are heard: they are not whole, and not lost either.
     Wait {
         /// Who did not say.
-        unknown: Places,
+        unknown: DriveMask,
     },
     /// More than m drives positively lack it: quarantine, tell somebody, and
     /// keep every byte.
     Unrecoverable {
         /// Who lacks it.
-        lacking: Places,
+        missing: DriveMask,
     },
 }
 
 /// Plans the repair of a decided row from answers of a set's drives and the state of its shards
 /// by place. An empty `shards` is for rows without bytes of their own: markers, tombstones,
 /// uploads, and rows made of parts, each of which [`heal_part`] plans.
-pub fn heal(ballot: &Ballot, row: &Decided, shards: &[Shard]) -> HealPlan {
-    let all = Places::all(ballot.drives());
-    let holders = ballot.holders(&row.head);
-    let missing = ballot.answered().without(holders);
+pub fn plan_heal(
+    responses: &QuorumResponses,
+    record: &DecidedRecord,
+    shards: &[ShardHealth],
+) -> HealPlan {
+    let all = DriveMask::all(responses.drives());
+    let present = responses.drives_with(&record.header);
+    let missing = responses.responded().without(present);
     if shards.is_empty() {
         // A tombstone has no more than its head, which is decided: it is written again from that.
-        let copies = usize::from(!row.is_tombstone());
-        return plan(all, copies, holders, missing);
+        let copies = usize::from(!record.is_tombstone());
+        return plan(all, copies, present, missing);
     }
-    let (good, bad) = good_and_bad(ballot, shards);
-    plan(all, row.head.geometry.data(), good, missing.or(bad))
+    let (good, bad) = partition_shards(responses, shards);
+    plan(all, record.header.geometry.data(), good, missing.union(bad))
 }
 
 /// Plans the repair of the shards of one part of a row that is made of parts, by place. The row
 /// itself is planned by [`heal`], without shards.
-pub fn heal_part(ballot: &Ballot, geometry: Geometry, shards: &[Shard]) -> HealPlan {
-    let (good, bad) = good_and_bad(ballot, shards);
-    plan(Places::all(ballot.drives()), geometry.data(), good, bad)
+pub fn plan_part_heal(
+    responses: &QuorumResponses,
+    geometry: Geometry,
+    shards: &[ShardHealth],
+) -> HealPlan {
+    let (good, bad) = partition_shards(responses, shards);
+    plan(
+        DriveMask::all(responses.drives()),
+        geometry.data(),
+        good,
+        bad,
+    )
 }
 
 /// Who has a good shard, and who positively has none.
-fn good_and_bad(ballot: &Ballot, shards: &[Shard]) -> (Places, Places) {
-    let in_state = |state: Shard| -> Places {
-        let places = shards.iter().enumerate();
-        let places = places.filter(|(_, given)| **given == state);
-        places.map(|(place, _)| place).collect()
+fn partition_shards(responses: &QuorumResponses, shards: &[ShardHealth]) -> (DriveMask, DriveMask) {
+    let in_state = |state: ShardHealth| -> DriveMask {
+        let indices = shards.iter().enumerate();
+        let indices = indices.filter(|(_, health)| **health == state);
+        indices.map(|(drive_index, _)| drive_index).collect()
     };
-    let all = Places::all(ballot.drives());
-    let bad = in_state(Shard::Bad).and(ballot.answered());
-    (in_state(Shard::Good).and(all), bad)
+    let all = DriveMask::all(responses.drives());
+    let bad = in_state(ShardHealth::Bad).intersection(responses.responded());
+    (in_state(ShardHealth::Good).intersection(all), bad)
 }
 
-fn plan(all: Places, need: usize, good: Places, stale: Places) -> HealPlan {
-    let unknown = all.without(good).without(stale);
-    if good.len() >= need && !stale.is_empty() {
+fn plan(all: DriveMask, required: usize, good: DriveMask, targets: DriveMask) -> HealPlan {
+    let unknown = all.without(good).without(targets);
+    if good.len() >= required && !targets.is_empty() {
         HealPlan::Repair {
             sources: good,
-            stale,
+            targets,
         }
-    } else if !unknown.is_empty() && good.or(unknown).len() >= need {
+    } else if !unknown.is_empty() && good.union(unknown).len() >= required {
         HealPlan::Wait { unknown }
-    } else if good.len() < need {
-        HealPlan::Unrecoverable { lacking: stale }
+    } else if good.len() < required {
+        HealPlan::Unrecoverable { missing: targets }
     } else {
-        HealPlan::Whole
+        HealPlan::Healthy
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{deleted, fresh, null, votes};
-    use types::Head;
+    use crate::testing::{deleted, null, unmarked, votes};
+    use types::RecordHeader;
 
-    use Shard::{Bad, Good, Unknown};
+    use ShardHealth::{Bad, Good, Unknown};
 
-    fn decided(head: Head) -> Decided {
-        Decided {
-            head,
-            settled: true,
-            on: Places::NONE,
+    fn decided(header: RecordHeader) -> DecidedRecord {
+        DecidedRecord {
+            header,
+            marked_committed: true,
+            drives: DriveMask::NONE,
         }
     }
 
-    fn plan(rows: [Option<bool>; 5], shards: &[Shard]) -> HealPlan {
-        let head = null(3, 2).at(4);
-        let has = [fresh(head)];
-        let answers = rows.map(|has_row| {
-            has_row.map(|has_row| {
-                if has_row {
+    fn plan(records: [Option<bool>; 5], shards: &[ShardHealth]) -> HealPlan {
+        let header = null(3, 2).at(4);
+        let has = [unmarked(header)];
+        let per_drive = records.map(|has_record| {
+            has_record.map(|has_record| {
+                if has_record {
                     has.as_slice()
                 } else {
                     Default::default()
                 }
             })
         });
-        heal(&votes(&answers), &decided(head), shards)
+        plan_heal(&votes(&per_drive), &decided(header), shards)
     }
 
-    fn places(places: &[usize]) -> Places {
-        places.iter().copied().collect()
+    fn mask(indices: &[usize]) -> DriveMask {
+        indices.iter().copied().collect()
     }
 
     const HAS: Option<bool> = Some(true);
     const LACKS: Option<bool> = Some(false);
 
     #[test]
-    fn only_a_full_count_is_whole() {
-        assert_eq!(plan([HAS; 5], &[Good; 5]), HealPlan::Whole);
+    fn healthy_only_if_all_shards_are_verified() {
+        assert_eq!(plan([HAS; 5], &[Good; 5]), HealPlan::Healthy);
         let unread = plan([HAS; 5], &[Good, Good, Good, Good, Unknown]);
         assert_eq!(
             unread,
             HealPlan::Wait {
-                unknown: places(&[4])
+                unknown: mask(&[4])
             }
         );
         let short = plan([HAS; 5], &[Good; 4]);
         assert_eq!(
             short,
             HealPlan::Wait {
-                unknown: places(&[4])
+                unknown: mask(&[4])
             }
         );
-        let silent = plan(
+        let no_response = plan(
             [HAS, HAS, HAS, HAS, None],
             &[Good, Good, Good, Good, Unknown],
         );
         assert_eq!(
-            silent,
+            no_response,
             HealPlan::Wait {
-                unknown: places(&[4])
+                unknown: mask(&[4])
             },
             "offline is not healed"
         );
     }
 
     #[test]
-    fn what_lacks_a_row_or_a_shard_is_repaired_from_the_good_ones() {
+    fn repairs_missing_records_and_shards_from_valid_ones() {
         let mixed = plan(
             [HAS, HAS, LACKS, HAS, None],
             &[Good, Good, Good, Bad, Unknown],
         );
         let expected = HealPlan::Repair {
-            sources: places(&[0, 1, 2]),
-            stale: places(&[2, 3]),
+            sources: mask(&[0, 1, 2]),
+            targets: mask(&[2, 3]),
         };
         assert_eq!(mixed, expected);
     }
 
     #[test]
-    fn a_version_is_lost_only_if_more_than_m_drives_lack_it() {
+    fn unrecoverable_only_if_more_than_m_shards_are_bad() {
         let lost = plan([HAS, HAS, LACKS, HAS, HAS], &[Good, Good, Bad, Bad, Bad]);
         assert_eq!(
             lost,
             HealPlan::Unrecoverable {
-                lacking: places(&[2, 3, 4])
+                missing: mask(&[2, 3, 4])
             }
         );
         for unknown in 2..5 {
@@ -192,60 +205,60 @@ mod tests {
                 matches!(plan([HAS; 5], &shards), HealPlan::Wait { .. }),
                 "{unknown}"
             );
-            let mut rows = [HAS, HAS, LACKS, LACKS, LACKS];
-            rows[unknown] = None;
-            let offline = plan(rows, &shards);
+            let mut records = [HAS, HAS, LACKS, LACKS, LACKS];
+            records[unknown] = None;
+            let offline = plan(records, &shards);
             assert_eq!(
                 offline,
                 HealPlan::Wait {
-                    unknown: places(&[unknown])
+                    unknown: mask(&[unknown])
                 },
                 "drives offline"
             );
         }
-        let hopeless = plan([HAS; 5], &[Good, Unknown, Bad, Bad, Bad]);
-        assert!(matches!(hopeless, HealPlan::Unrecoverable { .. }));
+        let unrecoverable = plan([HAS; 5], &[Good, Unknown, Bad, Bad, Bad]);
+        assert!(matches!(unrecoverable, HealPlan::Unrecoverable { .. }));
         let enough = plan([HAS; 5], &[Good, Good, Good, Bad, Bad]);
         assert!(matches!(enough, HealPlan::Repair { .. }));
     }
 
     #[test]
-    fn a_tombstone_is_repaired_from_one_copy() {
-        let gone = deleted(null(2, 2).at(1), 2);
-        let rows = [fresh(gone)];
-        let ballot = votes(&[Some(&rows), Some(&[]), None, Some(&rows)]);
+    fn repairs_tombstone_from_remaining_copies() {
+        let tombstone = deleted(null(2, 2).at(1), 2);
+        let records = [unmarked(tombstone)];
+        let responses = votes(&[Some(&records), Some(&[]), None, Some(&records)]);
         let expected = HealPlan::Repair {
-            sources: places(&[0, 3]),
-            stale: places(&[1]),
+            sources: mask(&[0, 3]),
+            targets: mask(&[1]),
         };
-        assert_eq!(heal(&ballot, &decided(gone), &[]), expected);
+        assert_eq!(plan_heal(&responses, &decided(tombstone), &[]), expected);
     }
 
     #[test]
-    fn a_tombstone_is_repaired_from_its_head_if_no_copy_is_good() {
-        let gone = deleted(null(2, 2).at(1), 2);
+    fn repairs_tombstone_from_header_without_any_copy() {
+        let tombstone = deleted(null(2, 2).at(1), 2);
         let damaged = votes(&[Some(&[]), Some(&[]), None, Some(&[])]);
         let expected = HealPlan::Repair {
-            sources: Places::NONE,
-            stale: places(&[0, 1, 3]),
+            sources: DriveMask::NONE,
+            targets: mask(&[0, 1, 3]),
         };
-        assert_eq!(heal(&damaged, &decided(gone), &[]), expected);
+        assert_eq!(plan_heal(&damaged, &decided(tombstone), &[]), expected);
         let marker = null(3, 2).at(4);
-        let plan = heal(&damaged, &decided(marker), &[]);
+        let plan = plan_heal(&damaged, &decided(marker), &[]);
         assert!(matches!(plan, HealPlan::Wait { .. }), "{plan:?}");
     }
 
     #[test]
-    fn a_drive_that_joins_gets_what_it_lacks() {
-        let head = null(1, 2).at(1);
-        let mut ballot = votes(&[Some(&[fresh(head)]), Some(&[fresh(head)]), None]);
-        ballot.joining(2, Vec::new());
-        let plan = heal(&ballot, &decided(head), &[Good, Good, Bad]);
+    fn repairs_rebuilding_drive() {
+        let header = null(1, 2).at(1);
+        let mut responses = votes(&[Some(&[unmarked(header)]), Some(&[unmarked(header)]), None]);
+        responses.add_rebuilding(2, Vec::new());
+        let plan = plan_heal(&responses, &decided(header), &[Good, Good, Bad]);
         assert_eq!(
             plan,
             HealPlan::Repair {
-                sources: places(&[0, 1]),
-                stale: places(&[2])
+                sources: mask(&[0, 1]),
+                targets: mask(&[2])
             }
         );
     }

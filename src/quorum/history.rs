@@ -2,43 +2,43 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Head, Kind, Order, VersionId};
+use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 
-use crate::ballot::Seen;
-use crate::places::Places;
+use crate::drive_mask::DriveMask;
+use crate::responses::MergedRecord;
 use crate::undecidable::predecessor;
 use crate::write_policy::is_write_quorum;
 
 /// A row that is proven to be committed: the newest of its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Decided {
+pub struct DecidedRecord {
     /// The row.
-    pub head: Head,
+    pub header: RecordHeader,
     /// Whether some drive knows it to be settled.
-    pub settled: bool,
+    pub marked_committed: bool,
     /// Who has it, of those that answered.
-    pub on: Places,
+    pub drives: DriveMask,
 }
 
-impl Decided {
+impl DecidedRecord {
     /// Whether the version is gone.
     pub fn is_tombstone(&self) -> bool {
-        self.head.kind == Kind::Tombstone
+        self.header.kind == RecordKind::Tombstone
     }
 
     /// Whether the answers alone show it on W drives, so that a settle of it is true.
     pub fn on_write_quorum(&self) -> bool {
-        is_write_quorum(&self.head, self.on)
+        is_write_quorum(&self.header, self.drives)
     }
 }
 
-impl From<&Seen> for Decided {
-    fn from(seen: &Seen) -> Self {
+impl From<&MergedRecord> for DecidedRecord {
+    fn from(record: &MergedRecord) -> Self {
         Self {
-            head: seen.head,
-            settled: seen.settled,
-            on: seen.on,
+            header: record.header,
+            marked_committed: record.marked_committed,
+            drives: record.drives,
         }
     }
 }
@@ -50,95 +50,99 @@ impl From<&Seen> for Decided {
 pub struct History {
     /// The newest row of each version, newest born first, tombstones too. When only what is
     /// current was wanted: down to that one.
-    pub versions: Vec<Decided>,
+    pub versions: Vec<DecidedRecord>,
     /// Rows that were never committed and are not replaced by a newer one of their version.
-    pub void: Vec<Head>,
+    pub void: Vec<RecordHeader>,
     /// Records among `versions` that are only presumed to be committed (decision 0033).
-    pub presumed: Vec<Head>,
-    pub(crate) prev: Option<Order>,
+    pub presumed: Vec<RecordHeader>,
+    pub(crate) prev: Option<SequenceNumber>,
 }
 
 impl History {
     /// The current version: the newest born one that is no tombstone. A delete marker counts.
-    pub fn current(&self) -> Option<&Decided> {
+    pub fn current(&self) -> Option<&DecidedRecord> {
         self.versions.iter().find(|version| !version.is_tombstone())
     }
 
     /// What the first row of a new version names as its `prev`: the newest decided birth, or
     /// [`Order::ZERO`] if there is none. `None` if only one version was asked for, whose history
     /// does not tell. A later row of an existing version copies that version's `prev` instead.
-    pub fn prev(&self) -> Option<Order> {
+    pub fn prev(&self) -> Option<SequenceNumber> {
         self.prev
     }
 }
 
 /// What is known of one row, regardless of newer rows of its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum CommitState {
     /// Committed.
-    Decided,
+    Committed,
     /// Never committed.
     Void,
     /// Neither is proven.
-    Open,
+    Undecided,
 }
 
 /// What rows prove of themselves and of each other, fence or not. Committed are those that are
 /// settled, on W drives, or named as predecessor by a committed one; void are those that exclude
 /// a committed one, and leftovers of drives that join.
-pub(crate) fn weigh(rows: &[Seen]) -> Vec<Standing> {
-    let mut newest_first: Vec<usize> = (0..rows.len()).collect();
-    let order = |at: &usize| rows.get(*at).map(|row| row.head.order);
-    newest_first.sort_unstable_by_key(|at| std::cmp::Reverse(order(at)));
-    let mut standings = vec![Standing::Open; rows.len()];
-    let mut named = BTreeSet::new();
-    let mut decided: Vec<&Head> = Vec::new();
-    for at in newest_first {
-        let (Some(row), Some(standing)) = (rows.get(at), standings.get_mut(at)) else {
+pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
+    let mut newest_first: Vec<usize> = (0..records.len()).collect();
+    let seq_of = |index: &usize| records.get(*index).map(|record| record.header.seq);
+    newest_first.sort_unstable_by_key(|index| std::cmp::Reverse(seq_of(index)));
+    let mut states = vec![CommitState::Undecided; records.len()];
+    let mut predecessors = BTreeSet::new();
+    let mut committed: Vec<&RecordHeader> = Vec::new();
+    for index in newest_first {
+        let (Some(record), Some(state)) = (records.get(index), states.get_mut(index)) else {
             continue;
         };
         // A name is a birth. A later row may have the order of one in another set, from which its key has moved.
-        let is_named = row.head.born == row.head.order && named.contains(&row.head.order);
-        if row.stale {
-            *standing = Standing::Void;
-        } else if row.settled || row.on_write_quorum() || is_named {
-            *standing = Standing::Decided;
-            decided.push(&row.head);
-            if !is_blind(&row.head) {
-                named.insert(row.head.prev);
+        let is_predecessor = record.header.created_seq == record.header.seq
+            && predecessors.contains(&record.header.seq);
+        if record.stale {
+            *state = CommitState::Void;
+        } else if record.marked_committed || record.on_write_quorum() || is_predecessor {
+            *state = CommitState::Committed;
+            committed.push(&record.header);
+            if !is_blind_put(&record.header) {
+                predecessors.insert(record.header.prev);
             }
         }
     }
-    for (row, standing) in rows.iter().zip(&mut standings) {
+    for (record, state) in records.iter().zip(&mut states) {
         // What was committed before a row was ordered, its holder saw, unless it was collected: then this is a leftover.
-        let is_later = |other: &Head| other.born > row.head.born || other.order > row.head.order;
-        let voids = |other: &&Head| is_later(other) && exclude(other, &row.head);
-        if *standing == Standing::Open && decided.iter().any(voids) {
-            *standing = Standing::Void;
+        let is_later = |other: &RecordHeader| {
+            other.created_seq > record.header.created_seq || other.seq > record.header.seq
+        };
+        let voids =
+            |other: &&RecordHeader| is_later(other) && mutually_exclusive(other, &record.header);
+        if *state == CommitState::Undecided && committed.iter().any(voids) {
+            *state = CommitState::Void;
         }
     }
-    standings
+    states
 }
 
 /// A null version that names nothing was written without a look (rule 3, shortcut): it replaces
 /// older null versions and tells nothing of others.
-fn is_blind(head: &Head) -> bool {
-    head.version == VersionId::Null && head.prev == Order::ZERO
+fn is_blind_put(header: &RecordHeader) -> bool {
+    header.version == VersionId::Null && header.prev == SequenceNumber::ZERO
 }
 
 /// Whether only one of two versions can be committed: the holder that ordered the later one had
 /// proven that nothing was committed since the predecessor that it names, and the other one was
 /// born there.
-pub(crate) fn exclude(one: &Head, other: &Head) -> bool {
-    let (older, newer) = if one.born < other.born {
-        (one, other)
+pub(crate) fn mutually_exclusive(a: &RecordHeader, b: &RecordHeader) -> bool {
+    let (older, newer) = if a.created_seq < b.created_seq {
+        (a, b)
     } else {
-        (other, one)
+        (b, a)
     };
-    one.version != other.version
-        && !is_blind(newer)
-        && predecessor(newer) < older.born
-        && older.born < newer.born
+    a.version != b.version
+        && !is_blind_put(newer)
+        && predecessor(newer) < older.created_seq
+        && older.created_seq < newer.created_seq
 }
 
 /// One version's rows that are not void, newest order first, down to the first decided one.
@@ -146,148 +150,156 @@ pub(crate) fn exclude(one: &Head, other: &Head) -> bool {
 pub(crate) struct Candidate {
     /// The newest row that is not void; what the version is, if that row is decided.
     pub(crate) newest: usize,
-    pub(crate) standing: Standing,
+    pub(crate) state: CommitState,
     /// The latest birth that the version may turn out to have.
-    pub(crate) born: Order,
+    pub(crate) created_seq: SequenceNumber,
 }
 
 /// The versions among `rows`, latest birth first. A version all of whose rows are void is none.
-pub(crate) fn candidates(rows: &[Seen], standings: &[Standing]) -> Vec<Candidate> {
-    let mut versions: BTreeMap<VersionId, Vec<(Order, usize)>> = BTreeMap::new();
-    for (at, row) in rows.iter().enumerate() {
-        let version = versions.entry(row.head.version).or_default();
-        version.push((row.head.order, at));
+pub(crate) fn candidates(records: &[MergedRecord], states: &[CommitState]) -> Vec<Candidate> {
+    let mut versions: BTreeMap<VersionId, Vec<(SequenceNumber, usize)>> = BTreeMap::new();
+    for (index, record) in records.iter().enumerate() {
+        let version = versions.entry(record.header.version).or_default();
+        version.push((record.header.seq, index));
     }
-    let resolve = |mut orders: Vec<(Order, usize)>| {
-        orders.sort_unstable_by(|one, other| other.cmp(one));
+    let resolve = |mut seqs: Vec<(SequenceNumber, usize)>| {
+        seqs.sort_unstable_by(|a, b| b.cmp(a));
         let mut found: Option<Candidate> = None;
-        for (_, at) in orders {
-            let (Some(row), Some(standing)) = (rows.get(at), standings.get(at)) else {
+        for (_, index) in seqs {
+            let (Some(record), Some(state)) = (records.get(index), states.get(index)) else {
                 continue;
             };
-            if *standing == Standing::Void {
+            if *state == CommitState::Void {
                 continue;
             }
-            let (born, standing) = (row.head.born, *standing);
+            let (created_seq, state) = (record.header.created_seq, *state);
             let candidate = Candidate {
-                newest: at,
-                standing,
-                born,
+                newest: index,
+                state,
+                created_seq,
             };
             let candidate = found.get_or_insert(candidate);
-            candidate.born = candidate.born.max(born);
-            if standing == Standing::Decided {
+            candidate.created_seq = candidate.created_seq.max(created_seq);
+            if state == CommitState::Committed {
                 break;
             }
         }
         found
     };
     let mut found: Vec<_> = versions.into_values().filter_map(resolve).collect();
-    found.sort_by_key(|candidate| std::cmp::Reverse(candidate.born));
+    found.sort_by_key(|candidate| std::cmp::Reverse(candidate.created_seq));
     found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, changed, deleted, null, versioned};
+    use crate::testing::{deleted, null, seq_at, updated, versioned};
 
-    fn seen(head: Head) -> Seen {
-        Seen {
-            head,
-            on: Places::from_iter([0]),
-            settled: false,
+    fn unmarked(header: RecordHeader) -> MergedRecord {
+        MergedRecord {
+            header,
+            drives: DriveMask::from_iter([0]),
+            marked_committed: false,
             stale: false,
         }
     }
 
-    fn settled(head: Head) -> Seen {
-        Seen {
-            settled: true,
-            ..seen(head)
+    fn marked(header: RecordHeader) -> MergedRecord {
+        MergedRecord {
+            marked_committed: true,
+            ..unmarked(header)
         }
     }
 
     #[test]
-    fn a_committed_version_excludes_what_was_born_between_itself_and_its_predecessor() {
+    fn committed_version_voids_versions_created_since_its_predecessor() {
         let newest = versioned(1, 2).after(9, 5);
-        for committed in [settled(newest), settled(changed(newest, 12))] {
-            for (sequence, standing) in [
-                (7, Standing::Void),
-                (6, Standing::Void),
-                (4, Standing::Open),
-                (10, Standing::Open),
+        for committed in [marked(newest), marked(updated(newest, 12))] {
+            for (sequence, state) in [
+                (7, CommitState::Void),
+                (6, CommitState::Void),
+                (4, CommitState::Undecided),
+                (10, CommitState::Undecided),
             ] {
-                let row = seen(versioned(1, 2).after(sequence, sequence - 1));
-                let finished = seen(changed(row.head, 20));
-                let standings = weigh(&[committed, row, finished]);
-                assert_eq!(standings[1..], [standing; 2], "{sequence}");
+                let record = unmarked(versioned(1, 2).after(sequence, sequence - 1));
+                let recommitted = unmarked(updated(record.header, 20));
+                let states = classify(&[committed, record, recommitted]);
+                assert_eq!(states[1..], [state; 2], "{sequence}");
             }
-            let named = seen(versioned(1, 2).after(5, 1));
-            assert_eq!(weigh(&[committed, named])[1], Standing::Decided);
-            let change = seen(changed(versioned(1, 2).after(3, 1), 7));
+            let previous = unmarked(versioned(1, 2).after(5, 1));
+            assert_eq!(classify(&[committed, previous])[1], CommitState::Committed);
+            let change = unmarked(updated(versioned(1, 2).after(3, 1), 7));
             assert_eq!(
-                weigh(&[committed, change])[1],
-                Standing::Open,
+                classify(&[committed, change])[1],
+                CommitState::Undecided,
                 "of an older version"
             );
         }
     }
 
     #[test]
-    fn a_committed_version_excludes_a_later_one_that_was_ordered_without_it() {
+    fn committed_version_voids_later_version_that_skipped_it() {
         let (older, later) = (versioned(1, 2).after(5, 1), versioned(1, 2).after(7, 1));
-        let rows = [seen(later), settled(changed(older, 9))];
-        assert_eq!(weigh(&rows)[0], Standing::Void);
-        let follows = [seen(versioned(1, 2).after(7, 5)), settled(older)];
-        assert_eq!(weigh(&follows)[0], Standing::Open);
+        let records = [unmarked(later), marked(updated(older, 9))];
+        assert_eq!(classify(&records)[0], CommitState::Void);
+        let follows = [unmarked(versioned(1, 2).after(7, 5)), marked(older)];
+        assert_eq!(classify(&follows)[0], CommitState::Undecided);
     }
 
     #[test]
-    fn what_is_left_of_a_collected_tombstone_voids_no_later_version() {
-        let left = settled(deleted(versioned(1, 2).after(5, 1), 6));
-        let later = seen(versioned(1, 2).after(9, 1));
-        assert_eq!(weigh(&[later, left])[0], Standing::Open);
+    fn remnant_of_collected_tombstone_does_not_void_later_version() {
+        let remnant = marked(deleted(versioned(1, 2).after(5, 1), 6));
+        let later = unmarked(versioned(1, 2).after(9, 1));
+        assert_eq!(classify(&[later, remnant])[0], CommitState::Undecided);
     }
 
     #[test]
-    fn a_blind_null_version_tells_nothing_of_others() {
-        let older = seen(versioned(1, 2).at(5));
+    fn blind_put_does_not_void_other_versions() {
+        let older = unmarked(versioned(1, 2).at(5));
         assert_eq!(
-            weigh(&[settled(null(1, 2).at(9)), older])[1],
-            Standing::Open
+            classify(&[marked(null(1, 2).at(9)), older])[1],
+            CommitState::Undecided
         );
-        let first = settled(versioned(1, 2).at(9));
+        let first = marked(versioned(1, 2).at(9));
         assert_eq!(
-            weigh(&[first, older])[1],
-            Standing::Void,
+            classify(&[first, older])[1],
+            CommitState::Void,
             "it had no predecessor"
         );
     }
 
     #[test]
-    fn the_null_version_is_one_version_whenever_it_was_born() {
-        let rows = [
-            seen(null(1, 2).at(8)),
-            seen(versioned(1, 2).after(5, 3)),
-            seen(changed(null(1, 2).at(3), 9)),
+    fn all_null_records_form_one_version() {
+        let records = [
+            unmarked(null(1, 2).at(8)),
+            unmarked(versioned(1, 2).after(5, 3)),
+            unmarked(updated(null(1, 2).at(3), 9)),
         ];
         let found = candidates(
-            &rows,
-            &[Standing::Decided, Standing::Decided, Standing::Open],
+            &records,
+            &[
+                CommitState::Committed,
+                CommitState::Committed,
+                CommitState::Undecided,
+            ],
         );
         assert_eq!(found.len(), 2);
         assert_eq!(
-            (found[0].newest, found[0].born),
-            (2, at(8)),
+            (found[0].newest, found[0].created_seq),
+            (2, seq_at(8)),
             "it may still be the one of 8"
         );
         let found = candidates(
-            &rows,
-            &[Standing::Void, Standing::Decided, Standing::Decided],
+            &records,
+            &[
+                CommitState::Void,
+                CommitState::Committed,
+                CommitState::Committed,
+            ],
         );
         assert_eq!((found[0].newest, found[1].newest), (1, 2));
-        let found = candidates(&rows, &[Standing::Void; 3]);
+        let found = candidates(&records, &[CommitState::Void; 3]);
         assert!(found.is_empty());
     }
 }

@@ -14,35 +14,35 @@
 //! [`History::prev`] gave, and later rows of the version copy it. Of two versions, one of which
 //! was born strictly between `prev` and `born` of the other, at most one is ever committed.
 
-mod ballot;
-mod collect;
-pub mod founding;
+pub mod bootstrap;
+mod drive_mask;
+mod gc;
 mod heal;
 mod history;
-mod left_out;
 mod list;
-mod places;
+mod mutants;
 mod read;
+mod recovery;
+mod responses;
 mod sequencer;
 mod tally;
 #[cfg(test)]
 mod testing;
-mod touch;
 mod undecidable;
 mod write_policy;
 
-pub use ballot::{Ballot, Sighting, Want};
-pub use collect::{Discardable, collectable, discardable};
-pub use heal::{HealPlan, Shard, heal, heal_part};
-pub use history::{Decided, History};
+pub use drive_mask::DriveMask;
+pub use gc::{DiscardableRecords, collectable_tombstones, discardable_records};
+pub use heal::{HealPlan, ShardHealth, plan_heal, plan_part_heal};
+pub use history::{DecidedRecord, History};
+pub use list::{ListDecision, decide_listing, decide_version_listing};
 #[cfg(feature = "mutants")]
-pub use left_out::leave_out;
-pub use left_out::{Rule, left_out};
-pub use list::{Listing, list, list_versions};
-pub use places::Places;
-pub use read::{ReadDecision, VersionsDecision, read, read_versions, reasked};
+pub use mutants::disable_rule;
+pub use mutants::{ProtocolRule, is_rule_disabled};
+pub use read::{ReadDecision, VersionsDecision, decide_read, decide_reread, decide_versions};
+pub use recovery::{RecoveryDecision, decide_recovery, decide_recovery_excluding};
+pub use responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 pub use sequencer::Sequencer;
-pub use tally::{Tally, Verdict, may_begin};
-pub use touch::{Touch, first_touch, first_touch_without};
-pub use undecidable::{first_touch_presuming, history_before, presumed_listing};
+pub use tally::{CommitTally, TallyStatus, can_start_commit};
+pub use undecidable::{decide_recovery_presuming, history_before, presumed_listing};
 pub use write_policy::{WritePolicy, is_write_quorum};

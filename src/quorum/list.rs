@@ -1,154 +1,164 @@
 //! Rule 7 for one key of a list.
 
-use types::{Head, Kind, VersionId};
+use types::{RecordHeader, RecordKind, VersionId};
 
-use crate::ballot::{Ballot, Sighting, Want};
-use crate::places::Places;
-use crate::read::{ReadDecision, VersionsDecision, read, read_versions};
+use crate::drive_mask::DriveMask;
+use crate::read::{ReadDecision, VersionsDecision, decide_read, decide_versions};
+use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 use crate::write_policy::is_write_quorum;
 
 /// What a list does with one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Listing<T> {
+pub enum ListDecision<T> {
     /// Shows this of it.
-    Show(T),
+    Include(T),
     /// There is nothing to show.
-    Hide,
+    Omit,
     /// The scans do not tell: read the key, or ask its holder.
-    Ask,
+    Undecided,
 }
 
 /// Decides one key from the scans of a set's drives: `answers` by place, each the rows of that
 /// one key in index order with whether they are settled, as answered to [`Want::Current`]; `None`
 /// for a drive that was not scanned or does not vote. Shows the current version unless that is a
 /// delete marker. Where the drives agree, which settle marks make the rule, nothing is allocated.
-pub fn list<'a, I>(drives: usize, answers: &[Option<I>]) -> Listing<Head>
+pub fn decide_listing<'a, I>(drives: usize, scans: &[Option<I>]) -> ListDecision<RecordHeader>
 where
-    I: Iterator<Item = (&'a Head, bool)> + Clone,
+    I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    if let Some(listing) = agreed(drives, answers) {
+    if let Some(listing) = unanimous_current(drives, scans) {
         return listing;
     }
-    match read(&ballot(drives, answers), Want::Current) {
-        ReadDecision::Return(version) => show(version.map(|version| version.head).as_ref()),
-        _ => Listing::Ask,
+    match decide_read(&to_responses(drives, scans), VersionSelector::Current) {
+        ReadDecision::Return(version) => {
+            include_if_object(version.map(|version| version.header).as_ref())
+        }
+        _ => ListDecision::Undecided,
     }
 }
 
 /// The same for a list of versions, from answers to [`Want::All`]: every version and delete
 /// marker, newest born first.
-pub fn list_versions<'a, I>(drives: usize, answers: &[Option<I>]) -> Listing<Vec<Head>>
+pub fn decide_version_listing<'a, I>(
+    drives: usize,
+    scans: &[Option<I>],
+) -> ListDecision<Vec<RecordHeader>>
 where
-    I: Iterator<Item = (&'a Head, bool)> + Clone,
+    I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    let versions = agreed_versions(drives, answers).or_else(|| {
-        match read_versions(&ballot(drives, answers)) {
+    let versions = unanimous_versions(drives, scans).or_else(|| {
+        match decide_versions(&to_responses(drives, scans)) {
             VersionsDecision::Return(found) => {
-                Some(found.iter().map(|version| version.head).collect())
+                Some(found.iter().map(|version| version.header).collect())
             }
-            VersionsDecision::AskHolder | VersionsDecision::Wait => None,
+            VersionsDecision::Forward | VersionsDecision::Wait => None,
         }
     });
     match versions {
-        Some(versions) if versions.is_empty() => Listing::Hide,
-        Some(versions) => Listing::Show(versions),
-        None => Listing::Ask,
+        Some(versions) if versions.is_empty() => ListDecision::Omit,
+        Some(versions) => ListDecision::Include(versions),
+        None => ListDecision::Undecided,
     }
 }
 
-fn ballot<'a, I>(drives: usize, answers: &[Option<I>]) -> Ballot
+fn to_responses<'a, I>(drives: usize, scans: &[Option<I>]) -> QuorumResponses
 where
-    I: Iterator<Item = (&'a Head, bool)> + Clone,
+    I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    let mut ballot = Ballot::new(drives);
-    for (place, answer) in answers.iter().enumerate() {
-        match answer {
-            Some(rows) => {
-                let sighting = |(head, settled): (&Head, bool)| Sighting {
-                    head: *head,
-                    settled,
+    let mut responses = QuorumResponses::new(drives);
+    for (drive_index, scan) in scans.iter().enumerate() {
+        match scan {
+            Some(records) => {
+                let replica = |(header, committed): (&RecordHeader, bool)| ReplicaRecord {
+                    header: *header,
+                    committed,
                 };
-                ballot.voted(place, rows.clone().map(sighting).collect());
+                responses.add_vote(drive_index, records.clone().map(replica).collect());
             }
-            None => ballot.failed(place),
+            None => responses.add_failure(drive_index),
         }
     }
-    ballot
+    responses
 }
 
 /// Returns the drives that responded to the scan.
-fn scanned<I>(answers: &[Option<I>]) -> Places {
-    let responses = answers.iter().enumerate();
+fn scanned<I>(scans: &[Option<I>]) -> DriveMask {
+    let responses = scans.iter().enumerate();
     responses
-        .filter_map(|(place, rows)| rows.is_some().then_some(place))
+        .filter_map(|(drive_index, records)| records.is_some().then_some(drive_index))
         .collect()
 }
 
-fn show(head: Option<&Head>) -> Listing<Head> {
-    match head {
-        Some(head) if head.kind == Kind::Object => Listing::Show(*head),
-        _ => Listing::Hide,
+fn include_if_object(header: Option<&RecordHeader>) -> ListDecision<RecordHeader> {
+    match header {
+        Some(header) if header.kind == RecordKind::Object => ListDecision::Include(*header),
+        _ => ListDecision::Omit,
     }
 }
 
 /// The common case: all drives begin with the same living row, which is settled or on W drives.
-fn agreed<'a, I>(drives: usize, answers: &[Option<I>]) -> Option<Listing<Head>>
+fn unanimous_current<'a, I>(
+    drives: usize,
+    scans: &[Option<I>],
+) -> Option<ListDecision<RecordHeader>>
 where
-    I: Iterator<Item = (&'a Head, bool)> + Clone,
+    I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    let (mut head, mut copies, mut committed): (Option<&Head>, _, _) = (None, 0, false);
-    for rows in answers.iter().flatten() {
-        let mut rows = rows.clone();
-        let (first, settled) = rows.next()?;
-        if head.is_some_and(|head| head != first) {
+    let (mut header, mut copies, mut committed): (Option<&RecordHeader>, _, _) = (None, 0, false);
+    for records in scans.iter().flatten() {
+        let mut records = records.clone();
+        let (first, marked) = records.next()?;
+        if header.is_some_and(|header| header != first) {
             return None;
         }
-        let newer = |row: &Head| row.version == first.version && row.order > first.order;
-        if rows.any(|(row, _)| newer(row) || row.order == first.order) {
+        let newer =
+            |record: &RecordHeader| record.version == first.version && record.seq > first.seq;
+        if records.any(|(record, _)| newer(record) || record.seq == first.seq) {
             return None;
         }
-        head = Some(first);
+        header = Some(first);
         copies += 1;
-        committed |= settled;
+        committed |= marked;
     }
-    let head = head.filter(|head| head.kind != Kind::Tombstone)?;
+    let header = header.filter(|header| header.kind != RecordKind::Tombstone)?;
     let quorum = drives - drives / 2;
-    (copies >= quorum && (committed || is_write_quorum(head, scanned(answers))))
-        .then(|| show(Some(head)))
+    (copies >= quorum && (committed || is_write_quorum(header, scanned(scans))))
+        .then(|| include_if_object(Some(header)))
 }
 
 /// The common case of a list of versions: all drives hold the same rows, one of each version, and
 /// all of them are committed.
-fn agreed_versions<'a, I>(drives: usize, answers: &[Option<I>]) -> Option<Vec<Head>>
+fn unanimous_versions<'a, I>(drives: usize, scans: &[Option<I>]) -> Option<Vec<RecordHeader>>
 where
-    I: Iterator<Item = (&'a Head, bool)> + Clone,
+    I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    let mut drives_rows: Vec<I> = answers.iter().flatten().cloned().collect();
-    let copies = drives_rows.len();
+    let mut iters: Vec<I> = scans.iter().flatten().cloned().collect();
+    let copies = iters.len();
     let (mut versions, mut last, mut null) = (Vec::new(), None, false);
     if copies < drives - drives / 2 {
         return None;
     }
     loop {
-        let mut rows = drives_rows.iter_mut().map(Iterator::next);
-        let Some((head, mut settled)) = rows.next()? else {
-            return rows.all(|row| row.is_none()).then_some(versions);
+        let mut records = iters.iter_mut().map(Iterator::next);
+        let Some((header, mut committed)) = records.next()? else {
+            return records.all(|record| record.is_none()).then_some(versions);
         };
-        for row in rows {
-            let (other, also_settled) = row?;
-            if other != head {
+        for record in records {
+            let (other, also_committed) = record?;
+            if other != header {
                 return None;
             }
-            settled |= also_settled;
+            committed |= also_committed;
         }
-        let is_null = head.version == VersionId::Null;
-        let again = last.replace(head.born) == Some(head.born) || null && is_null;
+        let is_null = header.version == VersionId::Null;
+        let duplicate =
+            last.replace(header.created_seq) == Some(header.created_seq) || null && is_null;
         null |= is_null;
-        if again || !(settled || is_write_quorum(head, scanned(answers))) {
+        if duplicate || !(committed || is_write_quorum(header, scanned(scans))) {
             return None;
         }
-        if head.kind != Kind::Tombstone {
-            versions.push(*head);
+        if header.kind != RecordKind::Tombstone {
+            versions.push(*header);
         }
     }
 }
@@ -158,141 +168,158 @@ mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::testing::{changed, deleted, fresh, marker, null, settled, versioned};
+    use crate::testing::{deleted, marked, marker, null, unmarked, updated, versioned};
 
-    type Answers = [Option<Vec<Sighting>>];
+    type Scans = [Option<Vec<ReplicaRecord>>];
 
-    fn scanned(answers: &Answers) -> Vec<Option<impl Iterator<Item = (&Head, bool)> + Clone>> {
-        let rows = answers.iter().map(Option::as_ref);
-        rows.map(|rows| rows.map(|rows| rows.iter().map(|row| (&row.head, row.settled))))
+    fn scanned(scans: &Scans) -> Vec<Option<impl Iterator<Item = (&RecordHeader, bool)> + Clone>> {
+        let records = scans.iter().map(Option::as_ref);
+        records
+            .map(|records| {
+                records.map(|records| {
+                    records
+                        .iter()
+                        .map(|record| (&record.header, record.committed))
+                })
+            })
             .collect()
     }
 
-    fn decide(answers: &Answers) -> Listing<Head> {
-        list(answers.len(), &scanned(answers))
+    fn list_current(scans: &Scans) -> ListDecision<RecordHeader> {
+        decide_listing(scans.len(), &scanned(scans))
     }
 
-    fn decide_versions(answers: &Answers) -> Listing<Vec<Head>> {
-        list_versions(answers.len(), &scanned(answers))
+    fn list_all(scans: &Scans) -> ListDecision<Vec<RecordHeader>> {
+        decide_version_listing(scans.len(), &scanned(scans))
     }
 
     #[test]
-    fn a_key_is_shown_hidden_or_asked_for() {
+    fn key_is_included_omitted_or_undecided() {
         let (old, new) = (null(2, 2).at(1), null(2, 2).at(2));
-        let gone = deleted(new, 3);
+        let tombstone = deleted(new, 3);
         let hidden = marker(versioned(2, 2).at(3));
-        let two = |row: Sighting| vec![Some(vec![row]), Some(vec![row]), None, None];
-        for (answers, expected) in [
-            (two(settled(new)), Listing::Show(new)),
-            (two(fresh(new)), Listing::Ask),
-            (vec![Some(vec![fresh(new)]); 3], Listing::Ask),
+        let two = |record: ReplicaRecord| vec![Some(vec![record]), Some(vec![record]), None, None];
+        for (scans, expected) in [
+            (two(marked(new)), ListDecision::Include(new)),
+            (two(unmarked(new)), ListDecision::Undecided),
+            (vec![Some(vec![unmarked(new)]); 3], ListDecision::Undecided),
             (
-                vec![Some(vec![settled(new)]), None, None, None],
-                Listing::Ask,
+                vec![Some(vec![marked(new)]), None, None, None],
+                ListDecision::Undecided,
             ),
             (
-                vec![Some(vec![settled(new)]), Some(vec![]), None, None],
-                Listing::Ask,
+                vec![Some(vec![marked(new)]), Some(vec![]), None, None],
+                ListDecision::Undecided,
             ),
-            (vec![Some(vec![]), Some(vec![]), None, None], Listing::Hide),
+            (
+                vec![Some(vec![]), Some(vec![]), None, None],
+                ListDecision::Omit,
+            ),
             (
                 vec![
-                    Some(vec![fresh(new), settled(old)]),
-                    Some(vec![settled(old)]),
+                    Some(vec![unmarked(new), marked(old)]),
+                    Some(vec![marked(old)]),
                     None,
                     None,
                 ],
-                Listing::Ask,
+                ListDecision::Undecided,
             ),
-            (two(settled(gone)), Listing::Hide),
-            (two(settled(hidden)), Listing::Hide),
+            (two(marked(tombstone)), ListDecision::Omit),
+            (two(marked(hidden)), ListDecision::Omit),
         ] {
-            let mut answers = answers;
-            answers.resize(4, None);
-            let expected = if answers.iter().flatten().count() == 3 {
-                Listing::Show(new)
+            let mut scans = scans;
+            scans.resize(4, None);
+            let expected = if scans.iter().flatten().count() == 3 {
+                ListDecision::Include(new)
             } else {
                 expected
             };
-            assert_eq!(decide(&answers), expected, "{answers:?}");
+            assert_eq!(list_current(&scans), expected, "{scans:?}");
         }
     }
 
     #[test]
-    fn a_newer_row_below_an_unborn_one_is_seen() {
-        let phantom = settled(null(1, 2).at(8));
-        let gone = settled(deleted(null(1, 2).at(3), 9));
-        assert_eq!(decide(&vec![Some(vec![phantom, gone]); 3]), Listing::Hide);
+    fn newer_record_with_older_created_seq_wins() {
+        let phantom = marked(null(1, 2).at(8));
+        let tombstone = marked(deleted(null(1, 2).at(3), 9));
+        assert_eq!(
+            list_current(&vec![Some(vec![phantom, tombstone]); 3]),
+            ListDecision::Omit
+        );
     }
 
     #[test]
-    fn every_version_is_listed_or_none() {
+    fn lists_all_versions_or_is_undecided() {
         let (first, last) = (null(2, 2).at(1), versioned(2, 2).after(5, 1));
         let hidden = marker(versioned(2, 2).after(7, 5));
-        let gone = deleted(last, 8);
-        let two = |rows: &[Head]| {
-            let rows: Vec<_> = rows.iter().copied().map(settled).collect();
-            vec![Some(rows.clone()), Some(rows), None, None]
+        let tombstone = deleted(last, 8);
+        let two = |records: &[RecordHeader]| {
+            let records: Vec<_> = records.iter().copied().map(marked).collect();
+            vec![Some(records.clone()), Some(records), None, None]
         };
         let all = [hidden, last, first];
-        assert_eq!(decide_versions(&two(&all)), Listing::Show(all.to_vec()));
-        let without = decide_versions(&two(&[hidden, gone, first]));
-        assert_eq!(without, Listing::Show(vec![hidden, first]), "a tombstone");
-        let only = decide_versions(&two(&[deleted(first, 8)]));
-        assert_eq!(only, Listing::Hide, "nothing but a tombstone");
-        let mut behind = two(&all);
-        behind[1] = Some(vec![settled(last), settled(first)]);
+        assert_eq!(list_all(&two(&all)), ListDecision::Include(all.to_vec()));
+        let without = list_all(&two(&[hidden, tombstone, first]));
         assert_eq!(
-            decide_versions(&behind),
-            Listing::Ask,
+            without,
+            ListDecision::Include(vec![hidden, first]),
+            "a tombstone"
+        );
+        let only = list_all(&two(&[deleted(first, 8)]));
+        assert_eq!(only, ListDecision::Omit, "nothing but a tombstone");
+        let mut lagging = two(&all);
+        lagging[1] = Some(vec![marked(last), marked(first)]);
+        assert_eq!(
+            list_all(&lagging),
+            ListDecision::Undecided,
             "one drive lacks the marker"
         );
         let mut unknown = two(&all);
-        for answer in unknown.iter_mut().flatten() {
-            answer[0].settled = false;
+        for scan in unknown.iter_mut().flatten() {
+            scan[0].committed = false;
         }
         assert_eq!(
-            decide_versions(&unknown),
-            Listing::Ask,
+            list_all(&unknown),
+            ListDecision::Undecided,
             "two copies of W = 3"
         );
     }
 
     proptest! {
         #[test]
-        fn the_short_way_agrees_with_the_long_one(picks in proptest::collection::vec(any::<(u8, u8)>(), 3)) {
-            let rows = [
+        fn fast_path_matches_slow_path(picks in proptest::collection::vec(any::<(u8, u8)>(), 3)) {
+            let records = [
                 versioned(1, 2).after(7, 5),
                 deleted(versioned(1, 2).after(5, 3), 6),
                 versioned(1, 2).after(5, 3),
-                changed(null(1, 2).at(3), 4),
+                updated(null(1, 2).at(3), 4),
                 null(1, 2).at(3),
             ];
-            let answer = |(pick, marks): &(u8, u8)| {
-                let picked = rows.iter().enumerate().filter(|(at, _)| pick & (1 << at) != 0);
-                let seen = picked.map(|(at, head)| Sighting { head: *head, settled: marks & (1 << at) != 0 });
+            let scan = |(pick, marks): &(u8, u8)| {
+                let picked = records.iter().enumerate().filter(|(at, _)| pick & (1 << at) != 0);
+                let seen = picked.map(|(at, header)| ReplicaRecord { header: *header, committed: marks & (1 << at) != 0 });
                 (pick & 0x60 != 0).then(|| seen.collect::<Vec<_>>())
             };
-            let answers: Vec<_> = picks.iter().map(answer).collect();
-            let mut ballot = Ballot::new(3);
-            for (place, rows) in answers.iter().enumerate() {
-                if let Some(rows) = rows {
-                    ballot.voted(place, rows.clone());
+            let scans: Vec<_> = picks.iter().map(scan).collect();
+            let mut responses = QuorumResponses::new(3);
+            for (drive_index, records) in scans.iter().enumerate() {
+                if let Some(records) = records {
+                    responses.add_vote(drive_index, records.clone());
                 }
             }
-            let long = match read(&ballot, Want::Current) {
-                ReadDecision::Return(version) => show(version.map(|version| version.head).as_ref()),
-                _ => Listing::Ask,
+            let slow_path = match decide_read(&responses, VersionSelector::Current) {
+                ReadDecision::Return(version) => include_if_object(version.map(|version| version.header).as_ref()),
+                _ => ListDecision::Undecided,
             };
-            prop_assert_eq!(decide(&answers), long);
-            let long = match read_versions(&ballot) {
-                VersionsDecision::Return(found) if found.is_empty() => Listing::Hide,
+            prop_assert_eq!(list_current(&scans), slow_path);
+            let slow_path = match decide_versions(&responses) {
+                VersionsDecision::Return(found) if found.is_empty() => ListDecision::Omit,
                 VersionsDecision::Return(found) => {
-                    Listing::Show(found.iter().map(|version| version.head).collect())
+                    ListDecision::Include(found.iter().map(|version| version.header).collect())
                 }
-                _ => Listing::Ask,
+                _ => ListDecision::Undecided,
             };
-            prop_assert_eq!(decide_versions(&answers), long);
+            prop_assert_eq!(list_all(&scans), slow_path);
         }
     }
 }

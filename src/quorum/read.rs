@@ -1,92 +1,92 @@
 //! Rule 7: what any node may show, without a fence.
 
-use types::{Head, Order};
+use types::{RecordHeader, SequenceNumber};
 
-use crate::ballot::{Ballot, Seen, Sighting, Want};
-use crate::history::{Candidate, Decided, Standing, candidates, weigh};
-use crate::left_out::{Rule, left_out};
-use crate::places::Places;
+use crate::drive_mask::DriveMask;
+use crate::history::{Candidate, CommitState, DecidedRecord, candidates, classify};
+use crate::mutants::{ProtocolRule, is_rule_disabled};
+use crate::responses::{MergedRecord, QuorumResponses, ReplicaRecord, VersionSelector};
 use crate::write_policy::is_write_quorum;
 
 /// What a reader does with the answers so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadDecision {
     /// This is it; `None` is NotFound. A delete marker is returned as what it is.
-    Return(Option<Decided>),
+    Return(Option<DecidedRecord>),
     /// Ask this drive once more, now, and give its answer to [`reasked`]: what it showed may
     /// have been deleted and collected while the others were asked (way 9).
-    Reask {
+    Reread {
         /// The drive.
-        place: usize,
+        drive_index: usize,
     },
     /// The holder must finish or void something first, or two rows carry one order.
-    AskHolder,
+    Forward,
     /// Answers of drives not yet heard of may decide. If none are to come: 503.
     Wait,
     /// Drives stopped at a version that turned out to be deleted: ask again for [`Want::All`].
-    Widen,
+    ReadAllVersions,
 }
 
 /// What a reader of a whole history, or of a version listing, does with the answers so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionsDecision {
     /// These, newest born first, without tombstones.
-    Return(Vec<Decided>),
+    Return(Vec<DecidedRecord>),
     /// As in [`ReadDecision::AskHolder`].
-    AskHolder,
+    Forward,
     /// As in [`ReadDecision::Wait`].
     Wait,
 }
 
 /// Decides a read of one version, with `want` as it was asked of the drives: the current one,
 /// one by its birth, or the null version. With [`Want::All`] the current one.
-pub fn read(ballot: &Ballot, want: Want) -> ReadDecision {
-    let survey = match Survey::new(ballot, want) {
-        Ok(survey) => survey,
-        Err(Blind::Votes) => return ReadDecision::Wait,
-        Err(Blind::Conflict) => return ReadDecision::AskHolder,
+pub fn decide_read(responses: &QuorumResponses, selector: VersionSelector) -> ReadDecision {
+    let view = match ReadView::new(responses, selector) {
+        Ok(view) => view,
+        Err(ViewError::NoQuorum) => return ReadDecision::Wait,
+        Err(ViewError::Conflict) => return ReadDecision::Forward,
     };
-    if left_out(Rule::NewestFirst)
-        && let Some(row) = survey.rows.iter().find(|row| row.on_write_quorum())
+    if is_rule_disabled(ProtocolRule::NewestFirst)
+        && let Some(record) = view.records.iter().find(|record| record.on_write_quorum())
     {
-        return ReadDecision::Return(Some(Decided::from(row)));
+        return ReadDecision::Return(Some(DecidedRecord::from(record)));
     }
     let mut first = true;
-    for candidate in &survey.candidates {
-        let Some(row) = survey.rows.get(candidate.newest) else {
+    for candidate in &view.candidates {
+        let Some(record) = view.records.get(candidate.newest) else {
             continue;
         };
-        if !survey.shown(candidate, row) {
-            return survey.doubt(candidate, row, first);
+        if !view.is_visible(candidate, record) {
+            return view.resolve_unconfirmed(candidate, record, first);
         }
-        let version = Decided::from(row);
+        let version = DecidedRecord::from(record);
         if !version.is_tombstone() {
-            return survey.answer(Some(version));
+            return view.return_if_covered(Some(version));
         }
         first = false;
     }
-    survey.answer(None)
+    view.return_if_covered(None)
 }
 
 /// Decides a read of every version, from answers to [`Want::All`].
-pub fn read_versions(ballot: &Ballot) -> VersionsDecision {
-    let survey = match Survey::new(ballot, Want::All) {
-        Ok(survey) => survey,
-        Err(Blind::Votes) => return VersionsDecision::Wait,
-        Err(Blind::Conflict) => return VersionsDecision::AskHolder,
+pub fn decide_versions(responses: &QuorumResponses) -> VersionsDecision {
+    let view = match ReadView::new(responses, VersionSelector::All) {
+        Ok(view) => view,
+        Err(ViewError::NoQuorum) => return VersionsDecision::Wait,
+        Err(ViewError::Conflict) => return VersionsDecision::Forward,
     };
     let mut versions = Vec::new();
-    for candidate in &survey.candidates {
-        let Some(row) = survey.rows.get(candidate.newest) else {
+    for candidate in &view.candidates {
+        let Some(record) = view.records.get(candidate.newest) else {
             continue;
         };
-        if !(survey.shown(candidate, row) && survey.vouches_for_older(row)) {
-            return match survey.doubt(candidate, row, false) {
+        if !(view.is_visible(candidate, record) && view.covers_older_versions(record)) {
+            return match view.resolve_unconfirmed(candidate, record, false) {
                 ReadDecision::Wait => VersionsDecision::Wait,
-                _ => VersionsDecision::AskHolder,
+                _ => VersionsDecision::Forward,
             };
         }
-        versions.push(Decided::from(row));
+        versions.push(DecidedRecord::from(record));
     }
     versions.retain(|version| !version.is_tombstone());
     VersionsDecision::Return(versions)
@@ -94,128 +94,148 @@ pub fn read_versions(ballot: &Ballot) -> VersionsDecision {
 
 /// Decides after a [`ReadDecision::Reask`]: `rows` is what that drive answered to the same
 /// question, asked after the last answer in `ballot`.
-pub fn reasked(ballot: &Ballot, want: Want, rows: &[Sighting]) -> ReadDecision {
-    let Ok(survey) = Survey::new(ballot, want) else {
-        return ReadDecision::AskHolder;
+pub fn decide_reread(
+    responses: &QuorumResponses,
+    selector: VersionSelector,
+    records: &[ReplicaRecord],
+) -> ReadDecision {
+    let Ok(view) = ReadView::new(responses, selector) else {
+        return ReadDecision::Forward;
     };
-    let row = survey
+    let record = view
         .candidates
         .first()
-        .and_then(|candidate| survey.rows.get(candidate.newest));
-    let newest = rows
+        .and_then(|candidate| view.records.get(candidate.newest));
+    let newest = records
         .iter()
-        .map(|row| &row.head)
-        .max_by_key(|head| head.order);
-    match row {
-        Some(row) if newest == Some(&row.head) && survey.may_reask(row) => {
-            let version = Decided::from(row);
-            survey.answer((!version.is_tombstone()).then_some(version))
+        .map(|record| &record.header)
+        .max_by_key(|header| header.seq);
+    match record {
+        Some(record) if newest == Some(&record.header) && view.can_reread(record) => {
+            let version = DecidedRecord::from(record);
+            view.return_if_covered((!version.is_tombstone()).then_some(version))
         }
-        _ => ReadDecision::AskHolder,
+        _ => ReadDecision::Forward,
     }
 }
 
 /// Why a ballot shows a reader nothing.
-enum Blind {
+enum ViewError {
     /// Too few voted.
-    Votes,
+    NoQuorum,
     /// Two rows carry one order.
     Conflict,
 }
 
 /// What a ballot shows a reader.
-struct Survey<'a> {
-    ballot: &'a Ballot,
-    want: Want,
-    rows: Vec<Seen>,
+struct ReadView<'a> {
+    responses: &'a QuorumResponses,
+    selector: VersionSelector,
+    records: Vec<MergedRecord>,
     candidates: Vec<Candidate>,
 }
 
-impl<'a> Survey<'a> {
-    fn new(ballot: &'a Ballot, want: Want) -> Result<Self, Blind> {
-        if !ballot.has_quorum() {
-            return Err(Blind::Votes);
+impl<'a> ReadView<'a> {
+    fn new(responses: &'a QuorumResponses, selector: VersionSelector) -> Result<Self, ViewError> {
+        if !responses.has_quorum() {
+            return Err(ViewError::NoQuorum);
         }
-        let rows = ballot.seen(want).map_err(|_| Blind::Conflict)?;
-        let standings = weigh(&rows);
-        let candidates = candidates(&rows, &standings);
+        let records = responses.merge(selector).map_err(|_| ViewError::Conflict)?;
+        let states = classify(&records);
+        let candidates = candidates(&records, &states);
         Ok(Self {
-            ballot,
-            want,
-            rows,
+            responses,
+            selector,
+            records,
             candidates,
         })
     }
 
     /// Whether the newest row of a version may be shown: it is on W drives, or it is known to be
     /// committed and all answers agree.
-    fn shown(&self, candidate: &Candidate, row: &Seen) -> bool {
-        candidate.standing == Standing::Decided && (row.on_write_quorum() || self.agreed(row))
+    fn is_visible(&self, candidate: &Candidate, record: &MergedRecord) -> bool {
+        candidate.state == CommitState::Committed
+            && (record.on_write_quorum() || self.is_unanimous(record))
     }
 
     /// Whether every vote that would show a newer row of the version shows this as its newest.
-    fn agreed(&self, row: &Seen) -> bool {
-        self.ballot
-            .covering(self.want, row.head.born)
-            .without(self.newest_on(&row.head))
+    fn is_unanimous(&self, record: &MergedRecord) -> bool {
+        self.responses
+            .voters_covering(self.selector, record.header.created_seq)
+            .without(self.newest_on(&record.header))
             .is_empty()
     }
 
     /// Whether a read quorum voted after the row was ordered, so that the ballot has all that was committed
     /// before it. Copies on drives that join make W without that (way 17).
-    fn vouches_for_older(&self, row: &Seen) -> bool {
-        row.on.and(self.ballot.voters()).len() >= self.ballot.read_quorum()
-            || left_out(Rule::NoGapInHistory)
+    fn covers_older_versions(&self, record: &MergedRecord) -> bool {
+        record.drives.intersection(self.responses.voters()).len() >= self.responses.read_quorum()
+            || is_rule_disabled(ProtocolRule::NoGapInHistory)
     }
 
     /// The drives on which the row is the newest of its version.
-    fn newest_on(&self, head: &Head) -> Places {
-        let newest = |place: &usize| {
-            let rows = self.ballot.of_version(*place, head.version);
-            rows.max_by_key(|row| row.order) == Some(head)
+    fn newest_on(&self, header: &RecordHeader) -> DriveMask {
+        let newest = |drive_index: &usize| {
+            let records = self.responses.version_records(*drive_index, header.version);
+            records.max_by_key(|record| record.seq) == Some(header)
         };
-        self.ballot.answered().iter().filter(newest).collect()
+        self.responses.responded().iter().filter(newest).collect()
     }
 
-    fn doubt(&self, candidate: &Candidate, row: &Seen, first: bool) -> ReadDecision {
-        let decided = candidate.standing == Standing::Decided;
-        let again = self.newest_on(&row.head).and(self.ballot.voters()).first();
-        if let (true, true, Some(place)) = (decided && first, self.may_reask(row), again) {
-            if left_out(Rule::AskAgain) {
-                let version = Decided::from(row);
-                return self.answer((!version.is_tombstone()).then_some(version));
+    fn resolve_unconfirmed(
+        &self,
+        candidate: &Candidate,
+        record: &MergedRecord,
+        first: bool,
+    ) -> ReadDecision {
+        let decided = candidate.state == CommitState::Committed;
+        let reread_drive = self
+            .newest_on(&record.header)
+            .intersection(self.responses.voters())
+            .first();
+        if let (true, true, Some(drive_index)) =
+            (decided && first, self.can_reread(record), reread_drive)
+        {
+            if is_rule_disabled(ProtocolRule::RereadOnMismatch) {
+                let version = DecidedRecord::from(record);
+                return self.return_if_covered((!version.is_tombstone()).then_some(version));
             }
-            return ReadDecision::Reask { place };
+            return ReadDecision::Reread { drive_index };
         }
-        let pending = self.ballot.pending();
-        if !pending.is_empty() && is_write_quorum(&row.head, row.on.or(pending)) {
+        let pending = self.responses.pending();
+        if !pending.is_empty() && is_write_quorum(&record.header, record.drives.union(pending)) {
             ReadDecision::Wait
         } else {
-            ReadDecision::AskHolder
+            ReadDecision::Forward
         }
     }
 
     /// Whether one drive that still has the row as its newest proves that it is current. Not
     /// for a change of an older version: that drive may have missed a version born in between;
     /// and not for a tombstone if there are other versions, which one drive cannot answer for.
-    fn may_reask(&self, row: &Seen) -> bool {
+    fn can_reread(&self, record: &MergedRecord) -> bool {
         let newest = self
-            .rows
+            .records
             .iter()
-            .all(|other| other.head.order <= row.head.order);
-        let alone = self.candidates.len() == 1 || !Decided::from(row).is_tombstone();
-        newest && alone && (row.is_birth() || self.want_is_one_version())
+            .all(|other| other.header.seq <= record.header.seq);
+        let alone = self.candidates.len() == 1 || !DecidedRecord::from(record).is_tombstone();
+        newest && alone && (record.creates_version() || self.selects_one_version())
     }
 
-    fn want_is_one_version(&self) -> bool {
-        matches!(self.want, Want::Born(_) | Want::Null)
+    fn selects_one_version(&self) -> bool {
+        matches!(
+            self.selector,
+            VersionSelector::CreatedAt(_) | VersionSelector::Null
+        )
     }
 
     /// The answer, if enough votes reach down to it.
-    fn answer(&self, version: Option<Decided>) -> ReadDecision {
-        let oldest = version.map_or(Order::ZERO, |version| version.head.born);
-        if self.ballot.covering(self.want, oldest).len() < self.ballot.read_quorum() {
-            return ReadDecision::Widen;
+    fn return_if_covered(&self, version: Option<DecidedRecord>) -> ReadDecision {
+        let oldest = version.map_or(SequenceNumber::ZERO, |version| version.header.created_seq);
+        if self.responses.voters_covering(self.selector, oldest).len()
+            < self.responses.read_quorum()
+        {
+            return ReadDecision::ReadAllVersions;
         }
         ReadDecision::Return(version)
     }
@@ -224,78 +244,104 @@ impl<'a> Survey<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, changed, deleted, fresh, marker, null, settled, versioned, votes};
+    use crate::testing::{
+        deleted, marked, marker, null, seq_at, unmarked, updated, versioned, votes,
+    };
 
-    fn look(answers: &[Option<&[Sighting]>]) -> ReadDecision {
-        read(&votes(answers), Want::Current)
+    fn read_current(per_drive: &[Option<&[ReplicaRecord]>]) -> ReadDecision {
+        decide_read(&votes(per_drive), VersionSelector::Current)
     }
 
-    fn shows(decision: ReadDecision) -> Option<Head> {
+    fn returned(decision: ReadDecision) -> Option<RecordHeader> {
         match decision {
-            ReadDecision::Return(version) => version.map(|version| version.head),
+            ReadDecision::Return(version) => version.map(|version| version.header),
             other => panic!("undecided: {other:?}"),
         }
     }
 
     #[test]
-    fn a_read_needs_a_read_quorum_of_votes() {
-        let has = [settled(null(1, 2).at(1))];
-        assert_eq!(look(&[Some(&has), None, None]), ReadDecision::Wait);
-        let mut ballot = votes(&[Some(&has), None, None]);
-        ballot.joining(1, has.to_vec());
-        ballot.failed(2);
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::Wait);
-        assert_eq!(shows(look(&[Some(&[]), Some(&[]), None])), None);
-    }
-
-    #[test]
-    fn way_5_an_empty_drive_is_no_vote_for_absent() {
-        // P on d0 and d1; d0 is replaced, and joins.
-        let mut ballot = votes(&[None, None, Some(&[])]);
-        ballot.joining(0, Vec::new());
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::Wait);
-        ballot.voted(1, vec![settled(null(1, 2).at(1))]);
-        assert_ne!(read(&ballot, Want::Current), ReadDecision::Return(None));
-    }
-
-    #[test]
-    fn the_newest_is_shown_if_it_is_on_w_drives_or_settled_and_agreed() {
-        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
-        let (f, s) = ([fresh(new), settled(old)], [settled(new)]);
-        assert_eq!(shows(look(&[Some(&f), Some(&f), None])), Some(new));
-        assert_eq!(shows(look(&[Some(&f), Some(&f), Some(&[])])), Some(new));
-        let wide = null(2, 2).at(2);
-        let (f, s4) = ([fresh(wide)], [settled(wide)]);
-        assert_eq!(shows(look(&[Some(&f), Some(&s4), None, None])), Some(wide));
+    fn read_waits_for_read_quorum() {
+        let has = [marked(null(1, 2).at(1))];
+        assert_eq!(read_current(&[Some(&has), None, None]), ReadDecision::Wait);
+        let mut responses = votes(&[Some(&has), None, None]);
+        responses.add_rebuilding(1, has.to_vec());
+        responses.add_failure(2);
         assert_eq!(
-            look(&[Some(&f), Some(&f), None, None]),
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Wait
+        );
+        assert_eq!(returned(read_current(&[Some(&[]), Some(&[]), None])), None);
+    }
+
+    #[test]
+    fn counterexample_5_empty_drive_does_not_vote_absent() {
+        // P on d0 and d1; d0 is replaced, and joins.
+        let mut responses = votes(&[None, None, Some(&[])]);
+        responses.add_rebuilding(0, Vec::new());
+        assert_eq!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Wait
+        );
+        responses.add_vote(1, vec![marked(null(1, 2).at(1))]);
+        assert_ne!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Return(None)
+        );
+    }
+
+    #[test]
+    fn returns_newest_if_on_write_quorum_or_marked_and_unanimous() {
+        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
+        let (f, s) = ([unmarked(new), marked(old)], [marked(new)]);
+        assert_eq!(
+            returned(read_current(&[Some(&f), Some(&f), None])),
+            Some(new)
+        );
+        assert_eq!(
+            returned(read_current(&[Some(&f), Some(&f), Some(&[])])),
+            Some(new)
+        );
+        let wide = null(2, 2).at(2);
+        let (f, s4) = ([unmarked(wide)], [marked(wide)]);
+        assert_eq!(
+            returned(read_current(&[Some(&f), Some(&s4), None, None])),
+            Some(wide)
+        );
+        assert_eq!(
+            read_current(&[Some(&f), Some(&f), None, None]),
             ReadDecision::Wait,
             "one more makes W"
         );
-        let mut silent = votes(&[Some(&f), Some(&f), None, None]);
-        silent.failed(2);
-        silent.failed(3);
-        assert_eq!(read(&silent, Want::Current), ReadDecision::AskHolder);
+        let mut with_failures = votes(&[Some(&f), Some(&f), None, None]);
+        with_failures.add_failure(2);
+        with_failures.add_failure(3);
         assert_eq!(
-            look(&[Some(&s), Some(&[settled(old)]), None]),
-            ReadDecision::Reask { place: 0 }
+            decide_read(&with_failures, VersionSelector::Current),
+            ReadDecision::Forward
+        );
+        assert_eq!(
+            read_current(&[Some(&s), Some(&[marked(old)]), None]),
+            ReadDecision::Reread { drive_index: 0 }
         );
     }
 
     #[test]
-    fn way_4_an_older_version_on_w_drives_does_not_stand_in_for_a_newer_one() {
+    fn counterexample_4_does_not_fall_back_to_older_record() {
         let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
-        let (both, older) = ([fresh(new), fresh(old)], [fresh(old)]);
-        let answers = [Some(both.as_slice()), Some(older.as_slice()), None];
-        assert_eq!(look(&answers), ReadDecision::Wait);
-        let mut ballot = votes(&answers);
-        ballot.failed(2);
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
-        let mut ballot = votes(&answers);
-        ballot.voted(2, vec![fresh(old)]);
+        let (both, older) = ([unmarked(new), unmarked(old)], [unmarked(old)]);
+        let per_drive = [Some(both.as_slice()), Some(older.as_slice()), None];
+        assert_eq!(read_current(&per_drive), ReadDecision::Wait);
+        let mut responses = votes(&per_drive);
+        responses.add_failure(2);
         assert_eq!(
-            read(&ballot, Want::Current),
-            ReadDecision::AskHolder,
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward
+        );
+        let mut responses = votes(&per_drive);
+        responses.add_vote(2, vec![unmarked(old)]);
+        assert_eq!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward,
             "the holder voids it"
         );
     }
@@ -303,172 +349,217 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[test]
     #[should_panic(expected = "right: Reask")]
-    fn a_read_that_does_not_ask_again_is_caught() {
-        crate::leave_out(Rule::AskAgain);
-        way_9_a_settled_version_that_not_all_show_is_asked_for_once_more();
+    fn detects_mutant_that_skips_reread() {
+        crate::disable_rule(ProtocolRule::RereadOnMismatch);
+        counterexample_9_rereads_marked_record_if_responses_differ();
     }
 
     #[test]
-    fn way_9_a_settled_version_that_not_all_show_is_asked_for_once_more() {
+    fn counterexample_9_rereads_marked_record_if_responses_differ() {
         let version = null(1, 2).at(1);
-        let gone = deleted(version, 2);
-        let ballot = votes(&[None, Some(&[settled(version)]), Some(&[])]);
+        let tombstone = deleted(version, 2);
+        let responses = votes(&[None, Some(&[marked(version)]), Some(&[])]);
         assert_eq!(
-            read(&ballot, Want::Current),
-            ReadDecision::Reask { place: 1 }
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Reread { drive_index: 1 }
         );
-        let still = reasked(&ballot, Want::Current, &[settled(version)]);
-        assert_eq!(shows(still), Some(version));
+        let unchanged = decide_reread(&responses, VersionSelector::Current, &[marked(version)]);
+        assert_eq!(returned(unchanged), Some(version));
         for now in [
             [].as_slice(),
-            &[fresh(gone), settled(version)],
-            &[settled(gone)],
+            &[unmarked(tombstone), marked(version)],
+            &[marked(tombstone)],
         ] {
             assert_eq!(
-                reasked(&ballot, Want::Current, now),
-                ReadDecision::AskHolder,
+                decide_reread(&responses, VersionSelector::Current, now),
+                ReadDecision::Forward,
                 "{now:?}"
             );
         }
     }
 
     #[test]
-    fn a_deleted_version_is_not_found_and_a_marker_is_found() {
+    fn hides_tombstone_but_returns_delete_marker() {
         let version = null(1, 2).at(1);
-        let gone = [settled(deleted(version, 2)), settled(version)];
-        assert_eq!(shows(look(&[Some(&gone), Some(&gone), None])), None);
+        let tombstone = [marked(deleted(version, 2)), marked(version)];
+        assert_eq!(
+            returned(read_current(&[Some(&tombstone), Some(&tombstone), None])),
+            None
+        );
         let hidden = [
-            settled(marker(versioned(1, 2).at(3))),
-            settled(versioned(1, 2).at(1)),
+            marked(marker(versioned(1, 2).at(3))),
+            marked(versioned(1, 2).at(1)),
         ];
         assert_eq!(
-            shows(look(&[Some(&hidden), Some(&hidden), None])),
-            Some(hidden[0].head)
+            returned(read_current(&[Some(&hidden), Some(&hidden), None])),
+            Some(hidden[0].header)
         );
         let one = votes(&[Some(&hidden[1..]), Some(&hidden[1..]), None]);
-        assert_eq!(shows(read(&one, Want::Born(at(1)))), Some(hidden[1].head));
+        assert_eq!(
+            returned(decide_read(&one, VersionSelector::CreatedAt(seq_at(1)))),
+            Some(hidden[1].header)
+        );
     }
 
     #[test]
-    fn below_a_deleted_version_the_next_one_is_current() {
+    fn previous_version_becomes_current_after_deletion() {
         let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
-        let gone = settled(deleted(last, 8));
-        let rows = [gone, settled(first)];
-        assert_eq!(shows(look(&[Some(&rows), Some(&rows), None])), Some(first));
-        let behind = [settled(last)];
-        let doubt = look(&[Some(&rows), Some(&behind), None]);
-        assert_eq!(doubt, ReadDecision::Wait, "a third may have the tombstone");
-        let mut ballot = votes(&[Some(&rows), Some(&behind), None]);
-        ballot.failed(2);
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
-        ballot.voted(2, rows.to_vec());
+        let tombstone = marked(deleted(last, 8));
+        let records = [tombstone, marked(first)];
         assert_eq!(
-            shows(read(&ballot, Want::Current)),
+            returned(read_current(&[Some(&records), Some(&records), None])),
+            Some(first)
+        );
+        let lagging = [marked(last)];
+        let decision = read_current(&[Some(&records), Some(&lagging), None]);
+        assert_eq!(
+            decision,
+            ReadDecision::Wait,
+            "a third may have the tombstone"
+        );
+        let mut responses = votes(&[Some(&records), Some(&lagging), None]);
+        responses.add_failure(2);
+        assert_eq!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward
+        );
+        responses.add_vote(2, records.to_vec());
+        assert_eq!(
+            returned(decide_read(&responses, VersionSelector::Current)),
             Some(first),
             "two deny newer ones"
         );
-        ballot.voted(0, vec![gone]);
-        ballot.voted(2, behind.to_vec());
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
-    }
-
-    #[test]
-    fn answers_that_stop_above_the_current_version_are_widened() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
-        let gone = settled(deleted(last, 8));
-        let mut ballot = votes(&[
-            Some(&[gone, settled(first)]),
-            Some(&[gone, settled(first)]),
-            None,
-        ]);
-        assert_eq!(shows(read(&ballot, Want::Current)), Some(first));
-        let stopped = versioned(1, 2).after(4, 1);
-        let dead = settled(deleted(stopped, 7));
-        ballot.voted(0, vec![gone, dead]);
-        ballot.voted(1, vec![gone, settled(stopped)]);
-        ballot.voted(2, vec![gone, dead]);
-        assert_eq!(shows(read(&ballot, Want::Current)), None);
-        ballot.failed(2);
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
-    }
-
-    #[test]
-    fn one_drive_does_not_speak_for_versions_it_may_have_missed() {
-        // A version born at 6 may be committed on the two others: only the holder knows.
-        let first = versioned(1, 2).at(3);
-        let rows = [settled(changed(first, 8)), fresh(first)];
-        let mut ballot = votes(&[Some(&[settled(first)]), None, Some(&rows)]);
-        ballot.failed(1);
-        assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
+        responses.add_vote(0, vec![tombstone]);
+        responses.add_vote(2, lagging.to_vec());
         assert_eq!(
-            read(&ballot, Want::Born(at(3))),
-            ReadDecision::Reask { place: 2 }
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward
         );
     }
 
     #[test]
-    fn one_drive_does_not_speak_for_other_versions_of_the_key() {
+    fn truncated_responses_do_not_decide_older_versions() {
         let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
-        let gone = deleted(null(1, 2).after(5, 1), 5);
-        for (newest, older) in [(gone, settled(first)), (last, fresh(changed(first, 8)))] {
-            let (both, one) = ([settled(newest), older], [older]);
-            let mut ballot = votes(&[Some(&both), Some(&one), None]);
-            ballot.failed(2);
-            assert_eq!(read(&ballot, Want::Current), ReadDecision::AskHolder);
-            let again = reasked(&ballot, Want::Current, &both);
-            assert_eq!(again, ReadDecision::AskHolder, "{newest:?}");
+        let tombstone = marked(deleted(last, 8));
+        let mut responses = votes(&[
+            Some(&[tombstone, marked(first)]),
+            Some(&[tombstone, marked(first)]),
+            None,
+        ]);
+        assert_eq!(
+            returned(decide_read(&responses, VersionSelector::Current)),
+            Some(first)
+        );
+        let stopped = versioned(1, 2).after(4, 1);
+        let older_tombstone = marked(deleted(stopped, 7));
+        responses.add_vote(0, vec![tombstone, older_tombstone]);
+        responses.add_vote(1, vec![tombstone, marked(stopped)]);
+        responses.add_vote(2, vec![tombstone, older_tombstone]);
+        assert_eq!(
+            returned(decide_read(&responses, VersionSelector::Current)),
+            None
+        );
+        responses.add_failure(2);
+        assert_eq!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward
+        );
+    }
+
+    #[test]
+    fn no_reread_if_drive_may_have_missed_a_version() {
+        // A version born at 6 may be committed on the two others: only the holder knows.
+        let first = versioned(1, 2).at(3);
+        let records = [marked(updated(first, 8)), unmarked(first)];
+        let mut responses = votes(&[Some(&[marked(first)]), None, Some(&records)]);
+        responses.add_failure(1);
+        assert_eq!(
+            decide_read(&responses, VersionSelector::Current),
+            ReadDecision::Forward
+        );
+        assert_eq!(
+            decide_read(&responses, VersionSelector::CreatedAt(seq_at(3))),
+            ReadDecision::Reread { drive_index: 2 }
+        );
+    }
+
+    #[test]
+    fn reread_does_not_decide_other_versions() {
+        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let tombstone = deleted(null(1, 2).after(5, 1), 5);
+        for (newest, older) in [
+            (tombstone, marked(first)),
+            (last, unmarked(updated(first, 8))),
+        ] {
+            let (both, one) = ([marked(newest), older], [older]);
+            let mut responses = votes(&[Some(&both), Some(&one), None]);
+            responses.add_failure(2);
+            assert_eq!(
+                decide_read(&responses, VersionSelector::Current),
+                ReadDecision::Forward
+            );
+            let again = decide_reread(&responses, VersionSelector::Current, &both);
+            assert_eq!(again, ReadDecision::Forward, "{newest:?}");
         }
     }
 
     #[test]
-    fn one_order_with_two_rows_goes_to_the_holder() {
+    fn forwards_read_on_duplicate_sequence_number() {
         let one = null(1, 2).at(1);
-        let other = Head { size: 2, ..one };
-        let decision = look(&[Some(&[settled(one)]), Some(&[settled(other)]), None]);
-        assert_eq!(decision, ReadDecision::AskHolder);
+        let other = RecordHeader { size: 2, ..one };
+        let decision = read_current(&[Some(&[marked(one)]), Some(&[marked(other)]), None]);
+        assert_eq!(decision, ReadDecision::Forward);
     }
 
     #[test]
-    fn way_17_a_drive_that_joins_does_not_vouch_for_the_versions_before() {
+    fn counterexample_17_rebuilding_drive_does_not_cover_older_versions() {
         // Drive 2 answered before both were written, and drive 0 has missed the first.
         let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(2, 1));
-        for joining in [vec![fresh(last), fresh(first)], vec![fresh(last)]] {
-            let mut ballot = votes(&[Some(&[fresh(last)]), None, Some(&[])]);
-            ballot.joining(1, joining);
-            assert_eq!(read_versions(&ballot), VersionsDecision::AskHolder);
-            assert_eq!(shows(read(&ballot, Want::Current)), Some(last));
-            for place in [0, 2] {
-                ballot.voted(place, vec![fresh(last), fresh(first)]);
+        for rebuilding in [vec![unmarked(last), unmarked(first)], vec![unmarked(last)]] {
+            let mut responses = votes(&[Some(&[unmarked(last)]), None, Some(&[])]);
+            responses.add_rebuilding(1, rebuilding);
+            assert_eq!(decide_versions(&responses), VersionsDecision::Forward);
+            assert_eq!(
+                returned(decide_read(&responses, VersionSelector::Current)),
+                Some(last)
+            );
+            for drive_index in [0, 2] {
+                responses.add_vote(drive_index, vec![unmarked(last), unmarked(first)]);
             }
-            let whole = read_versions(&ballot);
-            assert!(matches!(whole, VersionsDecision::Return(all) if all.len() == 2));
+            let decision = decide_versions(&responses);
+            assert!(matches!(decision, VersionsDecision::Return(all) if all.len() == 2));
         }
     }
 
     #[test]
-    fn a_version_list_is_the_decided_versions_or_nothing() {
+    fn returns_versions_only_if_all_are_decided() {
         let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(9, 1));
         let void = versioned(1, 2).after(5, 1);
-        let gone = deleted(versioned(1, 2).after(3, 1), 4);
-        let rows = [settled(last), fresh(void), settled(gone), settled(first)];
-        let heads = |decision| match decision {
+        let tombstone = deleted(versioned(1, 2).after(3, 1), 4);
+        let records = [
+            marked(last),
+            unmarked(void),
+            marked(tombstone),
+            marked(first),
+        ];
+        let headers = |decision| match decision {
             VersionsDecision::Return(found) => found
                 .into_iter()
-                .map(|version| version.head)
+                .map(|version| version.header)
                 .collect::<Vec<_>>(),
             other => panic!("undecided: {other:?}"),
         };
-        let clear = [rows[0], rows[2], rows[3]];
-        let ballot = votes(&[Some(&rows), Some(&clear), None]);
-        assert_eq!(heads(read_versions(&ballot)), [last, first]);
+        let clear = [records[0], records[2], records[3]];
+        let responses = votes(&[Some(&records), Some(&clear), None]);
+        assert_eq!(headers(decide_versions(&responses)), [last, first]);
         assert_eq!(
-            read_versions(&votes(&[Some(&rows), None, None])),
+            decide_versions(&votes(&[Some(&records), None, None])),
             VersionsDecision::Wait
         );
-        let open = fresh(versioned(1, 2).after(12, 9));
-        let mut ballot = votes(&[Some(&[open, clear[0]]), Some(&clear), None]);
-        assert_eq!(read_versions(&ballot), VersionsDecision::Wait);
-        ballot.failed(2);
-        assert_eq!(read_versions(&ballot), VersionsDecision::AskHolder);
+        let undecided = unmarked(versioned(1, 2).after(12, 9));
+        let mut responses = votes(&[Some(&[undecided, clear[0]]), Some(&clear), None]);
+        assert_eq!(decide_versions(&responses), VersionsDecision::Wait);
+        responses.add_failure(2);
+        assert_eq!(decide_versions(&responses), VersionsDecision::Forward);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{Epoch, Order};
+use types::{Epoch, SequenceNumber};
 
 /// Issues the orders of one slot lease and follows what becomes of them. A process that starts
 /// again needs a new lease, and so a new sequencer: orders must never repeat (way 10). When its
@@ -11,8 +11,8 @@ use types::{Epoch, Order};
 pub struct Sequencer {
     epoch: Epoch,
     last: u64,
-    unsettled: Ranges,
-    incomplete: Ranges,
+    uncommitted: RangeSet,
+    incomplete: RangeSet,
 }
 
 impl Sequencer {
@@ -21,79 +21,79 @@ impl Sequencer {
         Self {
             epoch,
             last: 0,
-            unsettled: Ranges::default(),
-            incomplete: Ranges::default(),
+            uncommitted: RangeSet::default(),
+            incomplete: RangeSet::default(),
         }
     }
 
     /// The next order. It holds back both marks until it is settled and complete.
-    pub fn issue(&mut self) -> Order {
+    pub fn issue(&mut self) -> SequenceNumber {
         self.last += 1;
-        self.unsettled.push(self.last);
+        self.uncommitted.push(self.last);
         self.incomplete.push(self.last);
-        Order::new(self.epoch, self.last)
+        SequenceNumber::new(self.epoch, self.last)
     }
 
     /// The last order that was issued, or skipped.
-    pub fn last(&self) -> Order {
-        Order::new(self.epoch, self.last)
+    pub fn last(&self) -> SequenceNumber {
+        SequenceNumber::new(self.epoch, self.last)
     }
 
     /// Issues nothing up to this order any more. One of another lease changes nothing.
-    pub fn skip(&mut self, order: Order) {
-        if order.epoch == self.epoch {
-            self.last = self.last.max(order.sequence);
+    pub fn skip_to(&mut self, seq: SequenceNumber) {
+        if seq.epoch == self.epoch {
+            self.last = self.last.max(seq.sequence);
         }
     }
 
     /// The order is on W drives. An order of another lease changes nothing.
-    pub fn settled(&mut self, order: Order) {
-        if order.epoch == self.epoch {
-            self.unsettled.remove(order.sequence);
+    pub fn mark_committed(&mut self, seq: SequenceNumber) {
+        if seq.epoch == self.epoch {
+            self.uncommitted.remove(seq.sequence);
         }
     }
 
     /// The order is on all drives of its set, and so settled.
-    pub fn complete(&mut self, order: Order) {
-        if order.epoch == self.epoch {
-            self.unsettled.remove(order.sequence);
-            self.incomplete.remove(order.sequence);
+    pub fn mark_complete(&mut self, seq: SequenceNumber) {
+        if seq.epoch == self.epoch {
+            self.uncommitted.remove(seq.sequence);
+            self.incomplete.remove(seq.sequence);
         }
     }
 
     /// The order was given up before it was sent to any drive: as if it had never been issued.
     /// One that may have reached a drive holds back the marks until the lease ends.
-    pub fn withdraw(&mut self, order: Order) {
-        self.complete(order);
+    pub fn withdraw(&mut self, seq: SequenceNumber) {
+        self.mark_complete(seq);
     }
 
     /// A recount found everything up to this sequence on all drives.
-    pub fn complete_through(&mut self, sequence: u64) {
-        self.unsettled.remove_through(sequence);
+    pub fn mark_complete_through(&mut self, sequence: u64) {
+        self.uncommitted.remove_through(sequence);
         self.incomplete.remove_through(sequence);
     }
 
     /// Whether this order is of this lease and on W drives.
-    pub fn is_settled(&self, order: Order) -> bool {
-        order.epoch == self.epoch
-            && (1..=self.last).contains(&order.sequence)
-            && !self.unsettled.contains(order.sequence)
+    pub fn is_committed(&self, seq: SequenceNumber) -> bool {
+        seq.epoch == self.epoch
+            && (1..=self.last).contains(&seq.sequence)
+            && !self.uncommitted.contains(seq.sequence)
     }
 
     /// Two sequences: up to the first everything is on W drives or was never issued, up to the
     /// second everything is on all drives or was never issued. They never fall.
-    pub fn marks(&self) -> (u64, u64) {
-        let mark = |ranges: &Ranges| ranges.first().map_or(self.last, |first| first - 1);
-        (mark(&self.unsettled), mark(&self.incomplete))
+    pub fn watermarks(&self) -> (u64, u64) {
+        let watermark = |ranges: &RangeSet| ranges.first().map_or(self.last, |first| first - 1);
+        (watermark(&self.uncommitted), watermark(&self.incomplete))
     }
 }
 
 /// Sequences as disjoint ranges, first to last: a drive that is away for a day leaves one range,
 /// not a million numbers.
 #[derive(Debug, Clone, Default)]
-struct Ranges(BTreeMap<u64, u64>);
+struct RangeSet(BTreeMap<u64, u64>);
 
-impl Ranges {
+impl RangeSet {
     /// Adds a number above all others.
     fn push(&mut self, number: u64) {
         if let Some(mut range) = self.0.last_entry()
@@ -151,103 +151,113 @@ mod tests {
 
     use super::*;
 
-    fn lease() -> Sequencer {
+    fn new_sequencer() -> Sequencer {
         Sequencer::new(Epoch::new(2, 7))
     }
 
     #[test]
-    fn marks_wait_for_the_oldest_order() {
-        let mut lease = lease();
-        let orders: Vec<_> = (0..4).map(|_| lease.issue()).collect();
-        assert_eq!(orders[0], Order::new(Epoch::new(2, 7), 1));
-        assert!(orders.is_sorted());
-        lease.settled(orders[1]);
-        lease.complete(orders[2]);
-        assert_eq!(lease.marks(), (0, 0), "the first is not on W drives yet");
-        assert!(lease.is_settled(orders[1]) && !lease.is_settled(orders[0]));
-        lease.settled(orders[0]);
-        assert_eq!(lease.marks(), (3, 0));
-        lease.complete(orders[0]);
-        lease.withdraw(orders[3]);
-        assert_eq!(lease.marks(), (4, 1));
-        lease.complete_through(3);
-        assert_eq!(lease.marks(), (4, 4));
+    fn watermarks_stop_at_oldest_pending_sequence_number() {
+        let mut sequencer = new_sequencer();
+        let seqs: Vec<_> = (0..4).map(|_| sequencer.issue()).collect();
+        assert_eq!(seqs[0], SequenceNumber::new(Epoch::new(2, 7), 1));
+        assert!(seqs.is_sorted());
+        sequencer.mark_committed(seqs[1]);
+        sequencer.mark_complete(seqs[2]);
+        assert_eq!(
+            sequencer.watermarks(),
+            (0, 0),
+            "the first is not on W drives yet"
+        );
+        assert!(sequencer.is_committed(seqs[1]) && !sequencer.is_committed(seqs[0]));
+        sequencer.mark_committed(seqs[0]);
+        assert_eq!(sequencer.watermarks(), (3, 0));
+        sequencer.mark_complete(seqs[0]);
+        sequencer.withdraw(seqs[3]);
+        assert_eq!(sequencer.watermarks(), (4, 1));
+        sequencer.mark_complete_through(3);
+        assert_eq!(sequencer.watermarks(), (4, 4));
         assert!(
-            !lease.is_settled(Order::new(Epoch::new(2, 7), 5)),
+            !sequencer.is_committed(SequenceNumber::new(Epoch::new(2, 7), 5)),
             "never issued"
         );
     }
 
     #[test]
-    fn what_is_skipped_was_never_issued() {
-        let mut lease = lease();
-        let first = lease.issue();
-        lease.skip(Order::new(Epoch::new(2, 7), 9));
-        lease.skip(Order::new(Epoch::new(2, 7), 5));
-        lease.skip(Order::new(Epoch::new(2, 6), 99));
-        assert_eq!((lease.marks(), lease.last().sequence), ((0, 0), 9));
-        assert_eq!(lease.issue().sequence, 10);
-        lease.complete(first);
-        assert_eq!(lease.marks(), (9, 9));
+    fn skipped_numbers_do_not_hold_back_watermarks() {
+        let mut sequencer = new_sequencer();
+        let first = sequencer.issue();
+        sequencer.skip_to(SequenceNumber::new(Epoch::new(2, 7), 9));
+        sequencer.skip_to(SequenceNumber::new(Epoch::new(2, 7), 5));
+        sequencer.skip_to(SequenceNumber::new(Epoch::new(2, 6), 99));
+        assert_eq!(
+            (sequencer.watermarks(), sequencer.last().sequence),
+            ((0, 0), 9)
+        );
+        assert_eq!(sequencer.issue().sequence, 10);
+        sequencer.mark_complete(first);
+        assert_eq!(sequencer.watermarks(), (9, 9));
     }
 
     #[test]
-    fn orders_of_another_lease_change_nothing() {
-        let mut lease = lease();
-        lease.issue();
-        let other = Order::new(Epoch::new(2, 6), 1);
-        lease.settled(other);
-        lease.complete(other);
-        assert_eq!(lease.marks(), (0, 0));
-        assert!(!lease.is_settled(other));
+    fn ignores_sequence_numbers_of_other_leases() {
+        let mut sequencer = new_sequencer();
+        sequencer.issue();
+        let other = SequenceNumber::new(Epoch::new(2, 6), 1);
+        sequencer.mark_committed(other);
+        sequencer.mark_complete(other);
+        assert_eq!(sequencer.watermarks(), (0, 0));
+        assert!(!sequencer.is_committed(other));
     }
 
     #[test]
-    fn a_drive_away_for_long_costs_one_range() {
-        let mut lease = lease();
+    fn long_drive_outage_uses_one_range() {
+        let mut sequencer = new_sequencer();
         for _ in 0..100_000 {
-            let order = lease.issue();
-            lease.settled(order);
+            let seq = sequencer.issue();
+            sequencer.mark_committed(seq);
         }
-        assert_eq!((lease.unsettled.0.len(), lease.incomplete.0.len()), (0, 1));
-        assert_eq!(lease.marks(), (100_000, 0));
+        assert_eq!(
+            (sequencer.uncommitted.0.len(), sequencer.incomplete.0.len()),
+            (0, 1)
+        );
+        assert_eq!(sequencer.watermarks(), (100_000, 0));
     }
 
     proptest! {
         #[test]
-        fn marks_are_those_of_a_plain_set(steps in proptest::collection::vec(any::<(u8, u8)>(), 0..200)) {
-            let mut lease = lease();
-            let (mut unsettled, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+        fn watermarks_match_reference_model(steps in proptest::collection::vec(any::<(u8, u8)>(), 0..200)) {
+            let mut sequencer = new_sequencer();
+            let (mut uncommitted, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
             let mut last = 0;
             for (step, pick) in steps {
                 let sequence = u64::from(pick) % (last + 1);
-                let order = Order::new(Epoch::new(2, 7), sequence);
+                let seq = SequenceNumber::new(Epoch::new(2, 7), sequence);
                 match step % 8 {
                     0..=3 => {
-                        last = lease.issue().sequence;
-                        unsettled.insert(last);
+                        last = sequencer.issue().sequence;
+                        uncommitted.insert(last);
                         incomplete.insert(last);
                     }
                     4 | 5 => {
-                        lease.settled(order);
-                        unsettled.remove(&sequence);
+                        sequencer.mark_committed(seq);
+                        uncommitted.remove(&sequence);
                     }
                     6 => {
-                        lease.complete(order);
-                        unsettled.remove(&sequence);
+                        sequencer.mark_complete(seq);
+                        uncommitted.remove(&sequence);
                         incomplete.remove(&sequence);
                     }
                     _ => {
-                        lease.complete_through(sequence);
-                        unsettled.retain(|one| *one > sequence);
+                        sequencer.mark_complete_through(sequence);
+                        uncommitted.retain(|one| *one > sequence);
                         incomplete.retain(|one| *one > sequence);
                     }
                 }
-                let mark = |set: &BTreeSet<u64>| set.first().map_or(last, |first| first - 1);
-                prop_assert_eq!(lease.marks(), (mark(&unsettled), mark(&incomplete)));
+                let watermark = |set: &BTreeSet<u64>| set.first().map_or(last, |first| first - 1);
+                prop_assert_eq!(sequencer.watermarks(), (watermark(&uncommitted), watermark(&incomplete)));
                 for sequence in 1..=last {
-                    let settled = lease.is_settled(Order::new(Epoch::new(2, 7), sequence));
-                    prop_assert_eq!(settled, !unsettled.contains(&sequence));
+                    let committed = sequencer.is_committed(SequenceNumber::new(Epoch::new(2, 7), sequence));
+                    prop_assert_eq!(committed, !uncommitted.contains(&sequence));
                 }
             }
         }

@@ -6,88 +6,105 @@
 
 use std::borrow::Cow;
 
-use types::{Head, Kind, Order};
+use types::{RecordHeader, RecordKind, SequenceNumber};
 
-use crate::ballot::{Ballot, Sighting, Want};
 use crate::history::History;
-use crate::touch::{Touch, blocking_record, first_touch_without};
+use crate::recovery::{RecoveryDecision, blocking_record, decide_recovery_excluding};
+use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 
 /// Set in the sequence of a `prev` that refers to an undecidable version. The flagged value
 /// matches no record, so the new version does not prove that its predecessor committed.
 const UNCONFIRMED: u64 = 1 << 63;
 
 /// Returns the creation sequence number of a version's predecessor, confirmed or not.
-pub(crate) fn predecessor(head: &Head) -> Order {
-    Order::new(head.prev.epoch, head.prev.sequence & !UNCONFIRMED)
+pub(crate) fn predecessor(header: &RecordHeader) -> SequenceNumber {
+    SequenceNumber::new(header.prev.epoch, header.prev.sequence & !UNCONFIRMED)
 }
 
 /// Applies rule 3, and presumes the records for which it would wait.
 ///
 /// Call this only when no response is pending. `unreadable` names records that have enough copies
 /// to be completed, but too few readable shards. Returns [`Touch::Wait`] without a read quorum.
-pub fn first_touch_presuming(ballot: &Ballot, unreadable: &[Order]) -> Touch {
-    presume(ballot, unreadable, false)
+pub fn decide_recovery_presuming(
+    responses: &QuorumResponses,
+    unreadable: &[SequenceNumber],
+) -> RecoveryDecision {
+    presume(responses, unreadable, false)
 }
 
 /// Returns the history that a listing shows when the leaseholder cannot decide the key.
 ///
 /// An unconfirmed deletion hides a version only if every voting drive has it.
-pub fn presumed_listing(ballot: &Ballot) -> Option<History> {
-    let mut ballot = Cow::Borrowed(ballot);
+pub fn presumed_listing(responses: &QuorumResponses) -> Option<History> {
+    let mut responses = Cow::Borrowed(responses);
     loop {
-        let history = presume_all(&ballot)?;
-        let is_partial_deletion = |head: &&Head| {
-            head.kind != Kind::Object && !ballot.voters().without(ballot.holders(head)).is_empty()
+        let history = presume_all(&responses)?;
+        let is_partial_deletion = |header: &&RecordHeader| {
+            header.kind != RecordKind::Object
+                && !responses
+                    .voters()
+                    .without(responses.drives_with(header))
+                    .is_empty()
         };
         let Some(deletion) = history.presumed.iter().find(is_partial_deletion) else {
             return Some(history);
         };
-        ballot = Cow::Owned(rewrite(&ballot, |row| {
-            (row.head != *deletion).then_some(row)
+        responses = Cow::Owned(rewrite(&responses, |record| {
+            (record.header != *deletion).then_some(record)
         }));
     }
 }
 
 /// Returns the history without `head` and the later records of its version.
-pub fn history_before(ballot: &Ballot, head: &Head) -> Option<History> {
-    let remains = |row: &Head| row.version != head.version || row.order < head.order;
-    presume_all(&rewrite(ballot, |row| remains(&row.head).then_some(row)))
+pub fn history_before(responses: &QuorumResponses, header: &RecordHeader) -> Option<History> {
+    let remains =
+        |record: &RecordHeader| record.version != header.version || record.seq < header.seq;
+    presume_all(&rewrite(responses, |record| {
+        remains(&record.header).then_some(record)
+    }))
 }
 
-fn presume_all(ballot: &Ballot) -> Option<History> {
-    match presume(ballot, &[], true) {
-        Touch::Decided(history) => Some(history),
+fn presume_all(responses: &QuorumResponses) -> Option<History> {
+    match presume(responses, &[], true) {
+        RecoveryDecision::Decided(history) => Some(history),
         _ => None,
     }
 }
 
 /// With `read_only`, records that could be completed are presumed as well.
-fn presume(ballot: &Ballot, unreadable: &[Order], read_only: bool) -> Touch {
-    let (mut ballot, mut presumed) = (Cow::Borrowed(ballot), Vec::new());
+fn presume(
+    responses: &QuorumResponses,
+    unreadable: &[SequenceNumber],
+    read_only: bool,
+) -> RecoveryDecision {
+    let (mut responses, mut presumed) = (Cow::Borrowed(responses), Vec::new());
     loop {
-        let blocking = match first_touch_without(&ballot, Want::All, unreadable) {
-            Touch::Decided(history) => return Touch::Decided(annotate(history, presumed)),
-            Touch::Finish { head, .. } if read_only => Some(head),
-            Touch::Wait => blocking_record(&ballot, unreadable),
+        let blocking = match decide_recovery_excluding(&responses, VersionSelector::All, unreadable)
+        {
+            RecoveryDecision::Decided(history) => {
+                return RecoveryDecision::Decided(annotate(history, presumed));
+            }
+            RecoveryDecision::Recommit { header, .. } if read_only => Some(header),
+            RecoveryDecision::Wait => blocking_record(&responses, unreadable),
             other => return other,
         };
-        let Some(head) = blocking.filter(|head| !presumed.contains(head)) else {
-            return Touch::Wait;
+        let Some(header) = blocking.filter(|header| !presumed.contains(header)) else {
+            return RecoveryDecision::Wait;
         };
-        presumed.push(head);
-        ballot = Cow::Owned(rewrite(&ballot, |mut row| {
-            row.settled |= row.head == head;
-            Some(row)
+        presumed.push(header);
+        responses = Cow::Owned(rewrite(&responses, |mut record| {
+            record.committed |= record.header == header;
+            Some(record)
         }));
     }
 }
 
-fn annotate(mut history: History, presumed: Vec<Head>) -> History {
+fn annotate(mut history: History, presumed: Vec<RecordHeader>) -> History {
     for version in &mut history.versions {
-        version.settled &= !presumed.contains(&version.head);
+        version.marked_committed &= !presumed.contains(&version.header);
     }
     if let Some(prev) = &mut history.prev
-        && presumed.iter().any(|head| head.born == *prev)
+        && presumed.iter().any(|header| header.created_seq == *prev)
     {
         prev.sequence |= UNCONFIRMED;
     }
@@ -95,13 +112,20 @@ fn annotate(mut history: History, presumed: Vec<Head>) -> History {
     history
 }
 
-fn rewrite(ballot: &Ballot, map: impl Fn(Sighting) -> Option<Sighting>) -> Ballot {
-    let mut rewritten = ballot.clone();
-    for place in ballot.answered().iter() {
-        let rows = ballot.rows_of(place).iter().copied().filter_map(&map);
-        match ballot.voters().contains(place) {
-            true => rewritten.voted(place, rows.collect()),
-            false => rewritten.joining(place, rows.collect()),
+fn rewrite(
+    responses: &QuorumResponses,
+    map: impl Fn(ReplicaRecord) -> Option<ReplicaRecord>,
+) -> QuorumResponses {
+    let mut rewritten = responses.clone();
+    for drive_index in responses.responded().iter() {
+        let records = responses
+            .records_of(drive_index)
+            .iter()
+            .copied()
+            .filter_map(&map);
+        match responses.voters().contains(drive_index) {
+            true => rewritten.add_vote(drive_index, records.collect()),
+            false => rewritten.add_rebuilding(drive_index, records.collect()),
         }
     }
     rewritten
@@ -110,49 +134,58 @@ fn rewrite(ballot: &Ballot, map: impl Fn(Sighting) -> Option<Sighting>) -> Ballo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::exclude;
-    use crate::testing::{deleted, fresh, null, settled, versioned, votes};
-    use crate::touch::first_touch;
+    use crate::history::mutually_exclusive;
+    use crate::recovery::decide_recovery;
+    use crate::testing::{deleted, marked, null, unmarked, versioned, votes};
 
-    fn current(history: Option<History>) -> Option<Head> {
-        history.unwrap().current().map(|version| version.head)
+    fn current(history: Option<History>) -> Option<RecordHeader> {
+        history.unwrap().current().map(|version| version.header)
     }
 
     #[test]
-    fn an_undecidable_overwrite_hides_but_retains_the_previous_record() {
+    fn undecidable_overwrite_hides_but_retains_previous_record() {
         let (old, new) = (null(3, 1).at(1), null(3, 1).at(2));
-        let rows = [fresh(new), settled(old)];
-        let ballot = votes(&[Some(&rows), Some(&rows), None, None]);
-        assert_eq!(first_touch(&ballot, Want::All), Touch::Wait);
-        assert_eq!(presumed_listing(&ballot).unwrap().presumed, [new]);
-        assert_eq!(current(history_before(&ballot, &new)), Some(old));
-        let no_quorum = votes(&[Some(&rows), None, None, None]);
-        assert_eq!(first_touch_presuming(&no_quorum, &[]), Touch::Wait);
+        let records = [unmarked(new), marked(old)];
+        let responses = votes(&[Some(&records), Some(&records), None, None]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::All),
+            RecoveryDecision::Wait
+        );
+        assert_eq!(presumed_listing(&responses).unwrap().presumed, [new]);
+        assert_eq!(current(history_before(&responses, &new)), Some(old));
+        let no_quorum = votes(&[Some(&records), None, None, None]);
+        assert_eq!(
+            decide_recovery_presuming(&no_quorum, &[]),
+            RecoveryDecision::Wait
+        );
     }
 
     #[test]
-    fn a_successor_neither_confirms_nor_excludes_an_undecidable_version() {
-        let open = versioned(3, 1).at(1);
-        let rows = [fresh(open)];
-        let history = presume_all(&votes(&[Some(&rows), Some(&rows), None, None]));
+    fn successor_neither_confirms_nor_excludes_undecidable_version() {
+        let undecided = versioned(3, 1).at(1);
+        let records = [unmarked(undecided)];
+        let history = presume_all(&votes(&[Some(&records), Some(&records), None, None]));
         let prev = history.unwrap().prev().unwrap();
-        let next = Head {
+        let next = RecordHeader {
             prev,
             ..versioned(3, 1).at(3)
         };
-        let rows = [settled(next), fresh(open)];
-        let ballot = votes(&[Some(&rows), Some(&rows), None, None]);
-        assert_eq!(first_touch(&ballot, Want::All), Touch::Wait);
-        assert!(exclude(&next, &versioned(3, 1).after(2, 1)));
+        let records = [marked(next), unmarked(undecided)];
+        let responses = votes(&[Some(&records), Some(&records), None, None]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::All),
+            RecoveryDecision::Wait
+        );
+        assert!(mutually_exclusive(&next, &versioned(3, 1).after(2, 1)));
     }
 
     #[test]
-    fn a_partial_deletion_does_not_hide_a_key_from_listings() {
+    fn partial_deletion_does_not_hide_key_from_listings() {
         let object = null(2, 2).at(1);
-        let rows = [fresh(deleted(object, 2)), settled(object)];
-        let partial = votes(&[Some(&rows), Some(&rows[1..]), None, None]);
+        let records = [unmarked(deleted(object, 2)), marked(object)];
+        let partial = votes(&[Some(&records), Some(&records[1..]), None, None]);
         assert_eq!(current(presumed_listing(&partial)), Some(object));
-        let unanimous = votes(&[Some(&rows), Some(&rows), None, None]);
+        let unanimous = votes(&[Some(&records), Some(&records), None, None]);
         assert_eq!(current(presumed_listing(&unanimous)), None);
     }
 }

@@ -113,7 +113,7 @@ impl AdmissionControl {
     }
 
     /// Evicts connections until the limits allow another one.
-    pub(crate) async fn make_room(&self) {
+    pub(crate) async fn evict_until_below_limit(&self) {
         loop {
             let eviction = self.table.lock().evict_if_full();
             match eviction {

@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use drive::AUDIT_QUEUES;
 use futures_util::future::join_all;
-use peer::JoinKey;
-use s3wire::iso8601;
+use rpc::JoinKey;
+use s3_types::iso8601;
 use serde_json::{Value, json};
 use types::Timestamp;
 
-use crate::begun::Begun;
+use crate::broadcast::{Received, Subscription};
 use crate::cluster::clock_ms;
 use crate::config::{Config, Webhooks};
-use crate::ears::{Ear, Heard};
-use crate::journal::{Journal, Line};
-use crate::outbox::{Outbox, OutboxFacts, Outboxes, Shelf};
-use crate::this_node::online;
-use crate::witness::{Exchange, Scene};
+use crate::local_node::is_online;
+use crate::log_buffer::{LogBuffer, LogLine};
+use crate::outbox::{DiskQueue, Outbox, OutboxStats, Outboxes};
+use crate::request_log::{NodeContext, RequestRecord};
+use crate::started_node::StartedNode;
 
 /// How long the end of a server may wait for them to take the last records.
-const REST_WITHIN: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request of a joining node or an operator command. Neither uses HTTP.
 pub(crate) struct AuditEvent {
@@ -60,7 +60,7 @@ impl AuditEvent {
 
 /// Who is told of requests, and of the log.
 pub(crate) struct Audit {
-    scene: Scene,
+    node_info: NodeContext,
     file: Option<Arc<Outbox>>,
     requests: Outboxes,
     log: Arc<Outboxes>,
@@ -69,52 +69,52 @@ pub(crate) struct Audit {
 impl Audit {
     /// Fails if one of them cannot be told.
     pub(crate) fn new(
-        scene: Scene,
+        node_info: NodeContext,
         config: &Config,
-        begun: &Begun,
-        journal: &Journal,
+        started: &StartedNode,
+        log_buffer: &LogBuffer,
     ) -> io::Result<Self> {
-        let (webhooks, shelf) = (&config.webhooks, shelf(config, begun));
+        let (webhooks, storage) = (&config.webhooks, queue_storage(config, started));
         let file = webhooks.audit_file.as_deref();
         let file = file
-            .map(|path| Outbox::to_file("audit_file", path, &shelf).map(Arc::new))
+            .map(|path| Outbox::to_file("audit_file", path, &storage).map(Arc::new))
             .transpose()?;
         let audit = Self {
-            scene,
+            node_info,
             file,
             // The log tells of drives that fail, and so does not wait on them.
-            log: Arc::new(Outboxes::new(shelf.at(Vec::new()))),
-            requests: Outboxes::new(shelf),
+            log: Arc::new(Outboxes::new(storage.with_dirs(Vec::new()))),
+            requests: Outboxes::new(storage),
         };
-        audit.tune(webhooks)?;
-        tokio::spawn(publish(
-            journal.listen(0).1,
-            audit.scene.clone(),
+        audit.reconfigure(webhooks)?;
+        tokio::spawn(forward_logs(
+            log_buffer.subscribe(0).1,
+            audit.node_info.clone(),
             Arc::clone(&audit.log),
         ));
         Ok(audit)
     }
 
     /// These are told from now on, as far as they can be.
-    pub(crate) fn tune(&self, webhooks: &Webhooks) -> io::Result<()> {
-        let log = self.log.tune(&webhooks.log, &webhooks.authorities);
+    pub(crate) fn reconfigure(&self, webhooks: &Webhooks) -> io::Result<()> {
+        let log = self.log.configure(&webhooks.log, &webhooks.ca_paths);
         self.requests
-            .tune(&webhooks.audit, &webhooks.authorities)
+            .configure(&webhooks.audit, &webhooks.ca_paths)
             .and(log)
     }
 
     /// Who is told of a request that begins now: also if it is the one that ends their being told.
-    pub(crate) fn keepers(&self) -> Vec<Arc<Outbox>> {
-        let mut keepers = self.requests.now();
-        keepers.extend(self.file.clone());
-        keepers
+    pub(crate) fn targets(&self) -> Vec<Arc<Outbox>> {
+        let mut targets = self.requests.active();
+        targets.extend(self.file.clone());
+        targets
     }
 
     /// Probes and scrapers are no news.
-    pub(crate) fn note(&self, exchange: &Exchange, keepers: &[Arc<Outbox>]) {
-        if !keepers.is_empty() && !exchange.is_internal() {
-            let record = exchange.to_audit(&self.scene);
-            keepers.iter().for_each(|outbox| outbox.put(&record));
+    pub(crate) fn record_request(&self, request: &RequestRecord, targets: &[Arc<Outbox>]) {
+        if !targets.is_empty() && !request.is_internal() {
+            let record = request.to_audit(&self.node_info);
+            targets.iter().for_each(|target| target.push(&record));
         }
     }
 
@@ -122,19 +122,21 @@ impl Audit {
     pub(crate) fn record_event(&self, event: &AuditEvent) {
         let mut record = json!({
             "version": "1",
-            "deploymentid": self.scene.deployment,
+            "deploymentid": self.node_info.deployment,
             "time": iso8601(event.time),
             "event": event.name,
             "trigger": "incoming",
             "api": { "name": event.name },
             "remotehost": event.remote_host,
-            "requestNode": self.scene.node,
+            "requestNode": self.node_info.node,
             "tags": event.tags,
         });
         if let Some(error) = &event.error {
             record["error"] = error.as_str().into();
         }
-        self.keepers().iter().for_each(|outbox| outbox.put(&record));
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
     }
 
     /// Records that this node applied a new root credential for `user`, and which of root's access
@@ -142,71 +144,84 @@ impl Audit {
     pub(crate) fn record_root_change(&self, user: &str, source: &str, access_keys: &[&str]) {
         let record = json!({
             "version": "1",
-            "deploymentid": self.scene.deployment,
+            "deploymentid": self.node_info.deployment,
             "time": iso8601(Timestamp::from_millis(clock_ms())),
             "event": "RootCredentialChanged",
             "trigger": source,
             "api": { "name": "RootCredentialChanged" },
-            "requestNode": self.scene.node,
+            "requestNode": self.node_info.node,
             "accessKey": user,
             "tags": { "remainingAccessKeys": access_keys },
         });
-        self.keepers().iter().for_each(|outbox| outbox.put(&record));
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
     }
 
     /// Records that this node applied a phase of a rotation of the node CA.
-    pub(crate) fn record_ca_change(&self, version: ledger::CaVersion) {
+    pub(crate) fn record_ca_change(&self, version: cluster_state::CaVersion) {
         let record = json!({
             "version": "1",
-            "deploymentid": self.scene.deployment,
+            "deploymentid": self.node_info.deployment,
             "time": iso8601(Timestamp::from_millis(clock_ms())),
             "event": "NodeCaChanged",
             "api": { "name": "NodeCaChanged" },
-            "requestNode": self.scene.node,
+            "requestNode": self.node_info.node,
             "tags": { "generation": version.generation(), "phase": version.phase().as_str() },
         });
-        self.keepers().iter().for_each(|outbox| outbox.put(&record));
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
     }
 
     /// Lets the last records go, if they do so soon.
-    pub(crate) async fn rest(&self) {
-        join_all(self.keepers().iter().map(|outbox| outbox.rest(REST_WITHIN))).await;
+    pub(crate) async fn flush(&self) {
+        join_all(
+            self.targets()
+                .iter()
+                .map(|target| target.flush(FLUSH_TIMEOUT)),
+        )
+        .await;
     }
 
     /// Those of requests and of the log by their names, and whether each took the last record.
     pub(crate) fn webhooks(&self) -> BTreeMap<String, bool> {
-        let mut all = self.requests.taking();
-        all.append(&mut self.log.taking());
+        let mut all = self.requests.health();
+        all.append(&mut self.log.health());
         all
     }
 
-    pub(crate) fn facts(&self) -> Vec<OutboxFacts> {
-        self.keepers().iter().map(|outbox| outbox.facts()).collect()
+    pub(crate) fn stats(&self) -> Vec<OutboxStats> {
+        self.targets().iter().map(|target| target.stats()).collect()
     }
 }
 
 /// Where records of requests wait: in the directory for state, else on a drive of this node that is online.
-fn shelf(config: &Config, begun: &Begun) -> Shelf {
-    let (state, formed) = (config.state_dir.clone(), Arc::clone(&begun.formed));
-    let places = move || -> Vec<PathBuf> {
-        let drives = formed.own().filter(|seat| online(seat));
+fn queue_storage(config: &Config, started: &StartedNode) -> DiskQueue {
+    let (state, topology) = (config.state_dir.clone(), Arc::clone(&started.topology));
+    let dirs = move || -> Vec<PathBuf> {
+        let drives = topology.local_handles().filter(|handle| is_online(handle));
         let roots = state
             .as_deref()
             .into_iter()
-            .chain(drives.map(|seat| seat.path()));
+            .chain(drives.map(|handle| handle.path()));
         roots.map(|root| root.join(AUDIT_QUEUES)).collect()
     };
-    Shelf::new(begun.ledger.keyring_root(), Arc::new(places))
+    DiskQueue::new(started.cluster_state.keyring_root(), Arc::new(dirs))
 }
 
 /// Tells every line of the log.
-async fn publish(mut ear: Ear<Arc<Line>>, scene: Scene, outboxes: Arc<Outboxes>) {
+async fn forward_logs(
+    mut subscription: Subscription<Arc<LogLine>>,
+    node_info: NodeContext,
+    targets: Arc<Outboxes>,
+) {
     loop {
-        let heard = ear.next().await;
-        for outbox in outboxes.now() {
-            match &heard {
-                Heard::Event(line) => outbox.put(&line.to_json(&scene)),
-                Heard::Missed(count) => outbox.lose(*count),
+        let received = subscription.next().await;
+        for target in targets.active() {
+            match &received {
+                Received::Event(line) => target.push(&line.to_json(&node_info)),
+                Received::Missed(count) => target.record_lost(*count),
             }
         }
     }

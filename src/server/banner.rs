@@ -4,13 +4,13 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use admin::FaultTolerance;
+use admin_api::FaultTolerance;
 
 use crate::config::{Banner, Secret};
 
 /// What the banner tells about a start.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Start {
+pub(crate) struct BannerInfo {
     /// Whether this binary was built with the release profile.
     pub(crate) release_build: bool,
     /// Where the server listens.
@@ -18,7 +18,7 @@ pub(crate) struct Start {
     /// The addresses of this machine, for a listener on every interface.
     pub(crate) interfaces: Vec<IpAddr>,
     /// How clients connect.
-    pub(crate) access: Access,
+    pub(crate) transport: ClientTransport,
     /// The name of the root user.
     pub(crate) root_user: String,
     /// The root password, only if it was made just now: it is shown this once.
@@ -39,89 +39,93 @@ pub(crate) struct Start {
 
 /// How clients connect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum ClientTransport {
     /// Plain HTTP.
     Http,
     /// HTTPS with the operator's certificates.
     Https,
     /// HTTPS with certificates of our own; clients need to trust this file.
-    OwnAuthority(PathBuf),
+    GeneratedCa(PathBuf),
 }
 
 /// Writes the banner; empty if nothing is to be said.
-pub(crate) fn render(banner: Banner, start: &Start) -> String {
+pub(crate) fn render(banner: Banner, info: &BannerInfo) -> String {
     let mut text = String::new();
-    if banner == Banner::Quiet && start.new_password.is_none() {
+    if banner == Banner::Quiet && info.new_password.is_none() {
         return text;
     }
     if banner == Banner::Full {
-        describe(&mut text, start);
+        describe(&mut text, info);
     }
-    if let Some(password) = &start.new_password {
-        line(&mut text, "Root user", &start.root_user);
+    if let Some(password) = &info.new_password {
+        line(&mut text, "Root user", &info.root_user);
         line(&mut text, "Root password", password.expose());
         text.push_str("This password was made just now and is shown only this once: keep it.\n");
     }
-    if banner == Banner::Full && start.root_disabled {
+    if banner == Banner::Full && info.root_disabled {
         line(&mut text, "Root access", "disabled by API_ROOT_ACCESS=off");
     } else if banner == Banner::Full {
-        next_steps(&mut text, start);
+        next_steps(&mut text, info);
     }
     text
 }
 
 /// What is wrong with the way clients connect, if anything.
-pub(crate) fn access_warning(access: &Access) -> Option<&'static str> {
-    match access {
-        Access::Http => Some(
+pub(crate) fn transport_warning(transport: &ClientTransport) -> Option<&'static str> {
+    match transport {
+        ClientTransport::Http => Some(
             "plain HTTP: whoever sees the traffic reads the objects. Put public.crt and \
              private.key into ~/.sarsen/certs, or start with --tls auto",
         ),
-        Access::Https | Access::OwnAuthority(_) => None,
+        ClientTransport::Https | ClientTransport::GeneratedCa(_) => None,
     }
 }
 
-fn describe(text: &mut String, start: &Start) {
-    let (online, all) = start.drives;
+fn describe(text: &mut String, info: &BannerInfo) {
+    let (online, total) = info.drives;
     line(text, "Sarsen", env!("CARGO_PKG_VERSION"));
-    let build = if start.release_build {
+    let build = if info.release_build {
         "release"
     } else {
         "development (unoptimised; build with --release for production)"
     };
     line(text, "Build", build);
-    line(text, "S3 API", &endpoints(start).join("  "));
-    if let Access::OwnAuthority(path) = &start.access {
+    line(text, "S3 API", &endpoints(info).join("  "));
+    if let ClientTransport::GeneratedCa(path) = &info.transport {
         line(text, "Trust", &path.display().to_string());
     }
-    let sets = if start.sets == 1 {
+    let sets = if info.sets == 1 {
         "1 set".to_owned()
     } else {
-        format!("{} sets", start.sets)
+        format!("{} sets", info.sets)
     };
-    let sets = match start.pools {
+    let sets = match info.pools {
         ..=1 => sets,
         pools => format!("{sets} in {pools} pools"),
     };
-    line(text, "Drives", &format!("{online} of {all} online, {sets}"));
-    describe_tolerance(text, start);
-    line(text, "Secret", &start.secret_location);
-    if start.new_password.is_none() {
-        line(text, "Root user", &start.root_user);
+    line(
+        text,
+        "Drives",
+        &format!("{online} of {total} online, {sets}"),
+    );
+    describe_tolerance(text, info);
+    line(text, "Secret", &info.secret_location);
+    if info.new_password.is_none() {
+        line(text, "Root user", &info.root_user);
     }
 }
 
-fn describe_tolerance(text: &mut String, start: &Start) {
-    let (online, all) = start.drives;
-    let condition = if online < all {
+fn describe_tolerance(text: &mut String, info: &BannerInfo) {
+    let (online, total) = info.drives;
+    let condition = if online < total {
         " once all are online"
     } else {
         ""
     };
     for (name, tolerance) in [
-        ("Reads", start.tolerance.read),
-        ("Writes", start.tolerance.write),
-        ("Admin changes", start.tolerance.cluster_state),
+        ("Reads", info.tolerance.read),
+        ("Writes", info.tolerance.write),
+        ("Admin changes", info.tolerance.cluster_state),
     ] {
         if let Some(tolerance) = tolerance {
             line(text, name, &format!("{tolerance} may fail{condition}"));
@@ -129,13 +133,13 @@ fn describe_tolerance(text: &mut String, start: &Start) {
     }
 }
 
-fn next_steps(text: &mut String, start: &Start) {
-    let endpoint = endpoints(start).into_iter().next().unwrap_or_default();
-    let trust = match &start.access {
-        Access::OwnAuthority(path) => format!(" --ca-bundle {}", path.display()),
-        Access::Http | Access::Https => String::new(),
+fn next_steps(text: &mut String, info: &BannerInfo) {
+    let endpoint = endpoints(info).into_iter().next().unwrap_or_default();
+    let trust = match &info.transport {
+        ClientTransport::GeneratedCa(path) => format!(" --ca-bundle {}", path.display()),
+        ClientTransport::Http | ClientTransport::Https => String::new(),
     };
-    let user = &start.root_user;
+    let user = &info.root_user;
     let aws = format!("aws --endpoint-url {endpoint}{trust}");
     write!(
         text,
@@ -150,17 +154,17 @@ fn line(text: &mut String, name: &str, value: &str) {
 }
 
 /// The addresses under which clients reach the server, the easiest first.
-fn endpoints(start: &Start) -> Vec<String> {
-    let scheme = if start.access == Access::Http {
+fn endpoints(info: &BannerInfo) -> Vec<String> {
+    let scheme = if info.transport == ClientTransport::Http {
         "http"
     } else {
         "https"
     };
     let mut addresses: Vec<SocketAddr> = Vec::new();
-    for listening in &start.listening {
+    for listening in &info.listening {
         if listening.ip().is_unspecified() {
-            let of_machine = |ip: &IpAddr| SocketAddr::new(*ip, listening.port());
-            addresses.extend(start.interfaces.iter().map(of_machine));
+            let with_port = |ip: &IpAddr| SocketAddr::new(*ip, listening.port());
+            addresses.extend(info.interfaces.iter().map(with_port));
         } else {
             addresses.push(*listening);
         }
@@ -177,15 +181,15 @@ fn endpoints(start: &Start) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn start() -> Start {
-        let drives = |drives| Some(admin::Tolerance { drives, nodes: 0 });
-        Start {
+    fn sample_info() -> BannerInfo {
+        let drives = |drives| Some(admin_api::Tolerance { drives, nodes: 0 });
+        BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],
             interfaces: ["10.0.0.5", "::1", "127.0.0.1"]
                 .map(|ip| ip.parse().unwrap())
                 .to_vec(),
-            access: Access::Http,
+            transport: ClientTransport::Http,
             root_user: "ann".to_owned(),
             new_password: None,
             drives: (4, 4),
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_reads_where_to_go_next() {
+    fn full_banner_shows_endpoints_and_next_steps() {
         let expected = "\
 Sarsen        0.1.0
 Build         release
@@ -219,38 +223,38 @@ Try it:
   aws --endpoint-url http://127.0.0.1:9000 s3 mb s3://first-bucket
   aws --endpoint-url http://127.0.0.1:9000 s3 cp <some file> s3://first-bucket/
 ";
-        assert_eq!(render(Banner::Full, &start()), expected);
-        assert!(access_warning(&Access::Http).is_some());
-        assert!(access_warning(&Access::Https).is_none());
+        assert_eq!(render(Banner::Full, &sample_info()), expected);
+        assert!(transport_warning(&ClientTransport::Http).is_some());
+        assert!(transport_warning(&ClientTransport::Https).is_none());
     }
 
     #[test]
     fn identifies_a_development_build() {
-        let mut start = start();
-        start.release_build = false;
-        let text = render(Banner::Full, &start);
+        let mut info = sample_info();
+        info.release_build = false;
+        let text = render(Banner::Full, &info);
         assert!(text.contains("Build         development ("), "{text}");
     }
 
     #[test]
-    fn a_new_password_is_shown_even_if_all_else_is_silent() {
-        let mut start = start();
-        assert_eq!(render(Banner::Quiet, &start), "");
-        start.new_password = Some(Secret::new("made-just-now"));
+    fn generated_password_is_shown_in_every_mode() {
+        let mut info = sample_info();
+        assert_eq!(render(Banner::Quiet, &info), "");
+        info.new_password = Some(Secret::new("made-just-now"));
         for banner in [Banner::Quiet, Banner::Anonymous, Banner::Full] {
-            let text = render(banner, &start);
+            let text = render(banner, &info);
             assert_eq!(text.matches("made-just-now").count(), 1, "{banner:?}");
             assert_eq!(text.matches("Root user").count(), 1, "{banner:?}");
         }
-        assert!(!render(Banner::Anonymous, &start).contains("10.0.0.5"));
+        assert!(!render(Banner::Anonymous, &info).contains("10.0.0.5"));
     }
 
     #[test]
-    fn a_listener_of_one_address_tells_that_one_and_what_to_trust() {
-        let mut start = start();
-        start.listening = vec!["127.0.0.1:7000".parse().unwrap()];
-        start.access = Access::OwnAuthority("/c/sarsen-ca.crt".into());
-        let text = render(Banner::Full, &start);
+    fn shows_bound_address_and_generated_ca() {
+        let mut info = sample_info();
+        info.listening = vec!["127.0.0.1:7000".parse().unwrap()];
+        info.transport = ClientTransport::GeneratedCa("/c/sarsen-ca.crt".into());
+        let text = render(Banner::Full, &info);
         assert!(
             text.contains("S3 API        https://127.0.0.1:7000\n"),
             "{text}"

@@ -2,23 +2,23 @@
 //!
 //! A node that is alone has no part in this.
 
-mod begin;
+mod acceptor_storage;
+mod admitted_drives;
+mod bootstrapper;
 mod ca_sync;
-mod clocks;
-mod facts;
-mod found;
-mod growth;
-mod holders;
+mod clock_skew;
+mod expansion;
+mod forwarding;
+mod handle;
+mod initial_drives;
 mod join_log;
-mod lessor;
-mod letters;
-mod links;
-mod place;
-mod pledges;
+mod lease_allocator;
+mod messages;
 mod relay;
-mod roster;
-mod seating;
-mod ties;
+mod resolved_config;
+mod services;
+mod startup;
+mod status;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,59 +27,62 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use access::Admission;
-use ledger::Credential;
+use cluster_state::Credential;
+use iam::Admission;
 use parking_lot::Mutex;
-use peer::{Host, JOIN_ALPN, JoinError, JoinKey, Mismatches, NODE_ALPN, Peers};
+use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
 use rustls::ServerConfig;
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
 use types::{NodeId, StartId};
 
 use crate::admission::Connection;
-use crate::form::random;
+use crate::discovery::random;
 use crate::layout::Layout;
-use crate::listen::{Entrance, Serving};
+use crate::listen::{AlpnHandler, ConnectionFuture};
+use crate::local_node::LocalNode;
 use crate::node_ca::CaManager;
+use crate::request_log::{AuthFailures, peer_address};
 use crate::root_key::RootKey;
-use crate::this_node::ThisNode;
-use crate::witness::{FailedSignIns, peer_address};
 
-pub use begin::ClusterError;
-pub(crate) use begin::begin;
+use bootstrapper::Bootstrapper;
 use ca_sync::CaRequest;
-pub(crate) use clocks::most_agree;
-pub(crate) use facts::{clock_ms, drive_fact, reported_health};
-use found::Founder;
-pub(crate) use growth::known_to_all;
+pub(crate) use clock_skew::clock_matches_majority;
+pub(crate) use expansion::drives_known_to_all;
+pub(crate) use handle::ClusterHandle;
 use join_log::{JoinCaller, JoinLog};
-use letters::{Answer, Founding};
-pub(crate) use links::LedgerWire;
-pub(crate) use place::Place;
-pub(crate) use ties::Ties;
+use messages::{BootstrapDecision, JoinResponse};
+pub(crate) use resolved_config::ResolvedConfig;
+pub(crate) use services::RaftRpcClient;
+pub use startup::ClusterError;
+pub(crate) use startup::start_node;
+pub(crate) use status::{clock_ms, drive_report, reported_health};
 
 /// When the log says who is waited for: soon, and then every ten seconds.
-struct Patience(Instant);
+struct WaitLogTimer(Instant);
 
-impl Patience {
+impl WaitLogTimer {
     fn new() -> Self {
         Self(Instant::now() + Duration::from_secs(2))
     }
 
-    fn is_over(&mut self) -> bool {
+    fn is_due(&mut self) -> bool {
         let now = Instant::now();
-        let over = now >= self.0;
-        if over {
+        let due = now >= self.0;
+        if due {
             self.0 = now + Duration::from_secs(10);
         }
-        over
+        due
     }
 }
 
 /// Some nodes as their owner named them.
-fn addresses(nodes: &BTreeMap<NodeId, String>, wanted: impl Fn(&NodeId) -> bool) -> String {
-    let wanted = nodes.iter().filter(|(node, _)| wanted(node));
-    let addresses: Vec<&str> = wanted.map(|(_, address)| address.as_str()).collect();
+fn format_addresses(
+    nodes: &BTreeMap<NodeId, String>,
+    selected: impl Fn(&NodeId) -> bool,
+) -> String {
+    let selected = nodes.iter().filter(|(node, _)| selected(node));
+    let addresses: Vec<&str> = selected.map(|(_, address)| address.as_str()).collect();
     addresses.join(", ")
 }
 
@@ -87,20 +90,23 @@ fn addresses(nodes: &BTreeMap<NodeId, String>, wanted: impl Fn(&NodeId) -> bool)
 const JOIN_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Writes requests for the cluster secret to the audit log, including those during startup.
-pub(crate) async fn audit_joins(gate: Option<Arc<Gate>>, node: Arc<ThisNode>) {
-    if let Some(gate) = gate {
-        gate.join_log.forward_to(&node.sources.told.audit).await;
+pub(crate) async fn audit_joins(acceptor: Option<Arc<PeerAcceptor>>, node: Arc<LocalNode>) {
+    if let Some(acceptor) = acceptor {
+        acceptor
+            .join_log
+            .forward_to(&node.sources.sinks.audit)
+            .await;
     }
 }
 
 /// Where other nodes come in, and what they find: first how the deployment is founded, then all.
-pub(crate) struct Gate {
+pub(crate) struct PeerAcceptor {
     /// This node's place among those that are named.
-    here: NodeId,
+    configured_id: NodeId,
     start: StartId,
-    joining: Arc<ServerConfig>,
+    join_tls: Arc<ServerConfig>,
     join_log: Arc<JoinLog>,
-    founder: OnceLock<Arc<Founder>>,
+    bootstrapper: OnceLock<Arc<Bootstrapper>>,
     /// By what others are known once there is a ledger.
     root: OnceLock<Arc<RootKey>>,
     /// The configured root credential, until this node has presented it to the cluster.
@@ -108,78 +114,87 @@ pub(crate) struct Gate {
     /// Whether this node has reached a Raft majority since it started.
     has_majority: AtomicBool,
     /// Whether root may have changed unbeknown to this process. Whoever knows an old one must not get the secret.
-    is_behind: AtomicBool,
+    root_may_be_stale: AtomicBool,
     /// Whether this process has learned the current root credential.
     knows_root: AtomicBool,
     /// What serves other nodes, and how they know this one.
-    host: OnceLock<(Arc<Host>, Arc<CaManager>)>,
-    mismatches: Mismatches,
-    strangers: Arc<Mismatches>,
-    sign_ins: Arc<FailedSignIns>,
+    host: OnceLock<(Arc<RpcServer>, Arc<CaManager>)>,
+    mismatches: MismatchLogger,
+    rejected_joins: Arc<MismatchLogger>,
+    auth_failures: Arc<AuthFailures>,
 }
 
-impl Gate {
+impl PeerAcceptor {
     /// The gate of the node which is number `here` among those that are named. Nobody is let in yet.
     pub(crate) fn new(
-        here: NodeId,
-        sign_ins: Arc<FailedSignIns>,
+        configured_id: NodeId,
+        auth_failures: Arc<AuthFailures>,
     ) -> Result<Arc<Self>, ClusterError> {
         Ok(Arc::new(Self {
-            here,
+            configured_id,
             start: StartId::new(u64::from_be_bytes(random()?)),
-            joining: peer::join_server_config(JOIN_ALPN)?,
+            join_tls: rpc::join_server_config(JOIN_ALPN)?,
             join_log: Arc::new(JoinLog::new()),
-            founder: OnceLock::new(),
+            bootstrapper: OnceLock::new(),
             root: OnceLock::new(),
             unpresented_root: Mutex::new(None),
             has_majority: AtomicBool::new(false),
-            is_behind: AtomicBool::new(false),
+            root_may_be_stale: AtomicBool::new(false),
             knows_root: AtomicBool::new(false),
             host: OnceLock::new(),
-            mismatches: Mismatches::default(),
-            strangers: Arc::default(),
-            sign_ins,
+            mismatches: MismatchLogger::default(),
+            rejected_joins: Arc::default(),
+            auth_failures,
         }))
     }
 
     /// Answers nodes that ask what the deployment is, from now on. If it `had_ledger`, the secret is kept back until
     /// [`caught_up`](Self::caught_up).
-    fn meet(&self, founder: Arc<Founder>, had_ledger: bool) {
-        self.is_behind.store(had_ledger, Ordering::Release);
+    fn accept_joins(&self, bootstrapper: Arc<Bootstrapper>, had_cluster_state: bool) {
+        self.root_may_be_stale
+            .store(had_cluster_state, Ordering::Release);
         // A process is started once.
-        let _ = self.founder.set(founder);
+        let _ = self.bootstrapper.set(bootstrapper);
     }
 
     /// Has nodes known by the root credential of the ledger from now on: that of this process may be an old one, which
     /// must not give the secret away.
-    fn know(&self, root: RootKey, configured: Option<Credential>) {
+    fn set_root_key(&self, root: RootKey, configured: Option<Credential>) {
         *self.unpresented_root.lock() = configured;
         let _ = self.root.set(Arc::new(root));
     }
 
     /// The ledger here has a root, and it is the newest that can be learned.
-    fn caught_up(&self) {
+    fn mark_root_current(&self) {
         self.knows_root.store(true, Ordering::Release);
-        self.is_behind.store(false, Ordering::Release);
+        self.root_may_be_stale.store(false, Ordering::Release);
     }
 
     /// Records that the cluster state is current, so the configured credential is not needed.
-    fn reach_majority(&self) {
+    fn mark_majority_reached(&self) {
         self.has_majority.store(true, Ordering::Release);
-        self.caught_up();
+        self.mark_root_current();
     }
 
     /// Accepts nodes that have a certificate of the node CA, and connects to them.
-    fn open(&self, place: &Place, ca: &Arc<CaManager>) -> (Arc<Host>, Arc<Peers>) {
-        let peers = Peers::new(place.me, ca.credentials().clone(), place.nodes.clone());
-        let host = Host::new(place.me);
+    fn accept_peers(
+        &self,
+        node_config: &ResolvedConfig,
+        ca: &Arc<CaManager>,
+    ) -> (Arc<RpcServer>, Arc<Peers>) {
+        let peers = Peers::new(
+            node_config.node_id,
+            ca.credentials().clone(),
+            node_config.nodes.clone(),
+        );
+        let host = RpcServer::new(node_config.node_id);
         let _ = self.host.set((Arc::clone(&host), Arc::clone(ca)));
         (host, peers)
     }
 
     /// Returns the keys of the configured root credential and of the one in the cluster state.
     async fn root_keys(&self) -> Vec<JoinKey> {
-        let mut keys = Vec::from_iter(self.founder.get().map(|it| it.key().clone()));
+        let mut keys = Vec::from_iter(self.bootstrapper.get().map(|it| it.key().clone()));
         if let Some(root) = self.root.get() {
             keys.extend(root.stored_root_key().await);
         }
@@ -188,9 +203,13 @@ impl Gate {
 }
 
 /// Serves a node's connection until it ends or the CA that admitted it is retired.
-fn serve_node(host: &Arc<Host>, ca: &CaManager, stream: TlsStream<peer::Socket>) -> Serving {
+fn serve_node(
+    host: &Arc<RpcServer>,
+    ca: &CaManager,
+    stream: TlsStream<rpc::Socket>,
+) -> ConnectionFuture {
     let revoked = ca.credentials().watch_peer(stream.get_ref().1);
-    let address = peer::join::caller(&stream);
+    let address = rpc::join::caller_ip(&stream);
     let serving = Arc::clone(host).serve(stream);
     Box::pin(async move {
         tokio::select! {
@@ -203,37 +222,47 @@ fn serve_node(host: &Arc<Host>, ca: &CaManager, stream: TlsStream<peer::Socket>)
 
 /// Adds a rotated node CA to a response that contains the cluster secret, if the caller proved the
 /// root credential. Such a caller could also fetch it with a [`CaRequest`].
-fn attach_ca(answer: &mut Answer, ca: Option<&CaManager>, caller: &JoinCaller, log: &JoinLog) {
-    if let Answer::Founded(founding) = answer
+fn attach_ca(
+    response: &mut JoinResponse,
+    ca: Option<&CaManager>,
+    caller: &JoinCaller,
+    log: &JoinLog,
+) {
+    if let JoinResponse::Decided(decision) = response
         && let Some(ca) = ca.map(CaManager::current).filter(|ca| !ca.is_initial())
         && !caller.key.is_cluster_secret()
     {
-        founding.node_ca = ca;
+        decision.node_ca = ca;
         log.record_ca_release(caller);
     }
 }
 
-impl Entrance for Gate {
-    fn tls(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
+impl AlpnHandler for PeerAcceptor {
+    fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
         match protocol {
             NODE_ALPN => self.host.get().map(|(_, ca)| ca.credentials().server()),
-            JOIN_ALPN => self.founder.get().map(|_| Arc::clone(&self.joining)),
+            JOIN_ALPN => self.bootstrapper.get().map(|_| Arc::clone(&self.join_tls)),
             _ => None,
         }
     }
 
-    fn failed(&self, from: IpAddr, error: &io::Error) {
-        self.mismatches.note(&from.to_string(), error);
+    fn on_handshake_error(&self, from: IpAddr, error: &io::Error) {
+        self.mismatches.log_tls_failure(&from.to_string(), error);
     }
 
-    fn serve(&self, mut stream: TlsStream<peer::Socket>, connection: Arc<Connection>) -> Serving {
-        let joins = stream.get_ref().1.alpn_protocol() == Some(JOIN_ALPN);
-        let host = self.host.get().filter(|_| !joins);
+    fn serve(
+        &self,
+        mut stream: TlsStream<rpc::Socket>,
+        connection: Arc<Connection>,
+    ) -> ConnectionFuture {
+        let is_join = stream.get_ref().1.alpn_protocol() == Some(JOIN_ALPN);
+        let host = self.host.get().filter(|_| !is_join);
         if let Some((host, ca)) = host {
             return serve_node(host, ca, stream);
         }
-        let (founder, join_log) = (self.founder.get().cloned(), Arc::clone(&self.join_log));
-        let may_tell = !self.is_behind.load(Ordering::Acquire);
+        let (bootstrapper, join_log) =
+            (self.bootstrapper.get().cloned(), Arc::clone(&self.join_log));
+        let may_release = !self.root_may_be_stale.load(Ordering::Acquire);
         let knows_root = self.knows_root.load(Ordering::Acquire);
         // A node that may have missed a change of root must not release the CA to the old root.
         let ca = self
@@ -246,39 +275,48 @@ impl Entrance for Gate {
         // With a majority, only the majority's credential counts: this node's may be a mistake.
         let root_may_change = unpresented.is_some() && self.has_majority.load(Ordering::Acquire);
         let unpresented = unpresented.filter(|_| !root_may_change);
-        let (strangers, caller) = (Arc::clone(&self.strangers), peer::join::caller(&stream));
-        let (sign_ins, from) = (Arc::clone(&self.sign_ins), peer_address(&stream));
+        let (rejected_joins, caller) = (
+            Arc::clone(&self.rejected_joins),
+            rpc::join::caller_ip(&stream),
+        );
+        let (auth_failures, from) = (Arc::clone(&self.auth_failures), peer_address(&stream));
         Box::pin(async move {
-            let Some(founder) = founder else { return };
-            sign_ins.delay_handshake(from, JOIN_DELAY_MAX).await;
-            let keys = match (root, unpresented) {
-                (Some(root), Some(own)) => root.accepted_at_startup(&own, founder.key()).await,
-                (Some(root), None) => root.accepted().await,
-                (None, _) => vec![founder.key().clone()],
+            let Some(bootstrapper) = bootstrapper else {
+                return;
             };
-            let (answering, ip) = (Arc::clone(&founder), caller.clone());
-            let answer = async |letter: Vec<u8>, key| {
+            auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
+            let keys = match (root, unpresented) {
+                (Some(root), Some(own)) => root.accepted_at_startup(&own, bootstrapper.key()).await,
+                (Some(root), None) => root.accepted().await,
+                (None, _) => vec![bootstrapper.key().clone()],
+            };
+            let (responder, ip) = (Arc::clone(&bootstrapper), caller.clone());
+            let response = async |message: Vec<u8>, key| {
                 connection.mark_authenticated();
                 let caller = JoinCaller { ip, key };
-                if let Ok(request) = serde_json::from_slice::<CaRequest>(&letter) {
+                if let Ok(request) = serde_json::from_slice::<CaRequest>(&message) {
                     return request.respond(ca.as_deref(), &caller, &join_log);
                 }
                 // A node that joined with the cluster secret may have a revoked password configured.
-                let may_tell = move |founding: &Founding| {
-                    let layout = Layout::parse(&founding.layout).unwrap_or_default();
-                    may_tell && (knows_root || layout.changes == 0)
+                let may_release = move |decision: &BootstrapDecision| {
+                    let layout = Layout::parse(&decision.layout).unwrap_or_default();
+                    may_release && (knows_root || layout.revision == 0)
                 };
-                let answer = answering.answer(&letter, &caller, may_tell, &join_log);
-                let mut answer = answer.await;
-                attach_ca(&mut answer, ca.as_deref(), &caller, &join_log);
-                serde_json::to_vec(&answer).unwrap_or_default()
+                let response = responder.handle_request(&message, &caller, may_release, &join_log);
+                let mut response = response.await;
+                attach_ca(&mut response, ca.as_deref(), &caller, &join_log);
+                serde_json::to_vec(&response).unwrap_or_default()
             };
-            if let Err(error) = peer::join::host(&mut stream, &keys, answer).await {
-                sign_ins.record_handshake(from, "JoinHandshake", &error);
-                strangers.turn_away(&caller, "root credential or cluster secret", &error);
-                if (!may_tell || root_may_change) && matches!(error, JoinError::Stranger) {
+            if let Err(error) = rpc::join::serve_request(&mut stream, &keys, response).await {
+                auth_failures.record_handshake(from, "JoinHandshake", &error);
+                rejected_joins.log_join_failure(
+                    &caller,
+                    "root credential or cluster secret",
+                    &error,
+                );
+                if (!may_release || root_may_change) && matches!(error, JoinError::WrongKey) {
                     // It may know a newer root than this node does yet. Told that it is wrong, it would end.
-                    peer::join::put_off(stream).await;
+                    rpc::join::reject_not_ready(stream).await;
                 }
             }
         })

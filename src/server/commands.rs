@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use tokio::runtime::Runtime;
 
-use crate::anew::{self, AnewError};
-use crate::assemble::{self, serve};
-use crate::config::{Command, Contact, PoolOrder};
-use crate::operator::{self, AskError, Request};
+use crate::config::{Command, PoolAction, RemoteNode};
+use crate::node_admin::{self, NodeAdminError, NodeRequest};
+use crate::recovery::{self, RecoverError};
+use crate::startup::{self, serve};
 use crate::tls;
 
 /// Why something was not done. Each prints as one line.
@@ -18,13 +18,13 @@ use crate::tls;
 pub enum CommandError {
     /// The server did not start.
     #[error(transparent)]
-    Serve(#[from] assemble::Error),
+    Serve(#[from] startup::Error),
     /// A running node did not do its part.
     #[error(transparent)]
-    Ask(#[from] AskError),
+    NodeAdmin(#[from] NodeAdminError),
     /// The ledger was not begun anew.
     #[error(transparent)]
-    Anew(#[from] AnewError),
+    Recover(#[from] RecoverError),
     /// A certificate was not made, or is not in order.
     #[error(transparent)]
     Certs(#[from] tls::Error),
@@ -46,62 +46,68 @@ pub enum CommandError {
 
 /// Does it. Blocks.
 pub fn run(command: Command) -> Result<(), CommandError> {
-    let said = match command {
+    let output = match command {
         Command::Serve(config) => return Ok(serve(*config)?),
         Command::Certs(certs) => tls::command::run(&certs)?,
-        Command::BackUp(contact, file) => back_up(&contact, &file)?,
-        Command::Pool(contact, order) => send_pool_order(&contact, order)?,
+        Command::Backup(contact, file) => back_up(&contact, &file)?,
+        Command::Pool(contact, command) => send_pool_command(&contact, command)?,
         Command::AbandonPool { contact, pool, yes } => abandon_pool(&contact, pool, yes)?,
         Command::Restore(config, file, consent) => {
-            Runtime::new()?.block_on(anew::restore(&config, &file, consent))?
+            Runtime::new()?.block_on(recovery::restore(&config, &file, consent))?
         }
         Command::Recover(config, recovery, consent) => {
-            Runtime::new()?.block_on(anew::recover(&config, recovery, consent))?
+            Runtime::new()?.block_on(recovery::recover(&config, recovery, consent))?
         }
     };
-    Ok(stdout().write_all(said.as_bytes())?)
+    Ok(stdout().write_all(output.as_bytes())?)
 }
 
-fn send_pool_order(contact: &Contact, order: PoolOrder) -> Result<String, CommandError> {
-    let output = Runtime::new()?.block_on(operator::ask(contact, &Request::Pools(order)))?;
+fn send_pool_command(contact: &RemoteNode, command: PoolAction) -> Result<String, CommandError> {
+    let output = Runtime::new()?.block_on(node_admin::send_request(
+        contact,
+        &NodeRequest::Pools(command),
+    ))?;
     Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
-fn abandon_pool(contact: &Contact, pool: u16, confirmed: bool) -> Result<String, CommandError> {
-    let loss = send_pool_order(contact, PoolOrder::PreviewAbandon(pool))?;
+fn abandon_pool(contact: &RemoteNode, pool: u16, confirmed: bool) -> Result<String, CommandError> {
+    let loss = send_pool_command(contact, PoolAction::PreviewAbandon(pool))?;
     stdout().write_all(loss.as_bytes())?;
     if !confirmed {
         writeln!(stdout(), "Type `yes` to abandon pool {pool}:")?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        if answer.trim() != "yes" {
+        let mut response = String::new();
+        io::stdin().read_line(&mut response)?;
+        if response.trim() != "yes" {
             return Err(CommandError::AbandonDeclined);
         }
     }
-    send_pool_order(contact, PoolOrder::Abandon(pool))
+    send_pool_command(contact, PoolAction::Abandon(pool))
 }
 
 /// Has a running node make a backup of the ledger, and keeps it in a new file.
-fn back_up(contact: &Contact, path: &Path) -> Result<String, CommandError> {
-    let failed = |source| CommandError::File {
+fn back_up(contact: &RemoteNode, path: &Path) -> Result<String, CommandError> {
+    let file_error = |source| CommandError::File {
         path: path.to_owned(),
         source,
     };
     // Before anything is asked: a name that cannot be had is no reason to wait.
-    let mut file = new_file(path).map_err(failed)?;
+    let mut file = new_file(path).map_err(file_error)?;
     let runtime = Runtime::new()?;
-    let backup = runtime.block_on(operator::ask(contact, &Request::BackUpLedger));
-    let kept = backup.map_err(CommandError::from).and_then(|backup| {
-        let written = keep(&mut file, path, &backup);
-        written.map(|()| backup.len()).map_err(failed)
+    let backup = runtime.block_on(node_admin::send_request(contact, &NodeRequest::BackUpState));
+    let saved = backup.map_err(CommandError::from).and_then(|backup| {
+        let written = write_durably(&mut file, path, &backup);
+        written.map(|()| backup.len()).map_err(file_error)
     });
-    if kept.is_err() {
+    if saved.is_err() {
         // What is not whole is no backup.
         let _ = fs::remove_file(path);
     }
-    let bytes = kept?;
+    let bytes = saved?;
     // The backup is complete even if the node does not respond again.
-    let location = runtime.block_on(operator::ask(contact, &Request::SecretLocation));
+    let location = runtime.block_on(node_admin::send_request(
+        contact,
+        &NodeRequest::SecretLocation,
+    ));
     let location = location.map(|location| {
         let location = String::from_utf8_lossy(&location);
         format!("On {}, the secret is {location}.\n", contact.node)
@@ -119,7 +125,7 @@ fn new_file(path: &Path) -> io::Result<File> {
 }
 
 /// Durable on return.
-fn keep(file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_durably(file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     let parent = path.parent().filter(|parent| *parent != Path::new(""));

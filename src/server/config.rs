@@ -12,52 +12,52 @@ mod drives;
 mod environment;
 mod error;
 mod flags;
-mod guests;
+mod identity;
 mod key_servers;
 mod keys;
 mod ldap;
+mod local_node;
 mod names;
 mod nodes;
-mod openid;
+mod oidc;
 mod origins;
 mod plugin;
+mod runtime;
 mod settings;
 mod trust;
-mod tuning;
 mod values;
 mod webhooks;
-mod whoami;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::terrain::Lenience;
-pub use acme::Acme;
+use crate::fs_check::FsPolicy;
+pub use acme::AcmeConfig;
 pub use certificates::{CertificateFiles, Tls};
-pub use certs::Certs;
-pub(crate) use certs::{CertsAction, Signing};
-pub use command::{Command, Contact, LossConsent, PoolOrder, Recovery, read};
+pub use certs::CertsCommand;
+pub(crate) use certs::{CertsAction, SigningArgs};
+pub use command::{Command, LossConsent, PoolAction, RecoveryMode, RemoteNode, read};
 pub use credential::Credential;
 pub use drives::Pool;
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::Error;
 use flags::Flags;
-pub use guests::Guests;
-pub use keys::ObjectKeys;
+pub use identity::IdentityConfig;
+pub use keys::KmsConfig;
+pub use local_node::find_local_node;
+use maintenance::MaintenanceConfig;
 pub use nodes::{Endpoint, NodeAddress, Scheme};
-pub use origins::Origins;
+pub use origins::CorsOrigins;
+pub use runtime::StartupEnv;
+use runtime::{maintenance_config, region, request_limits, state_limits};
 use settings::{Setting, Settings};
-pub use trust::Trust;
-pub use tuning::Told;
-use tuning::{admission, pace, region, state_limits};
-use types::{NodeId, duration};
-use upkeep::Pace;
+pub use trust::TrustConfig;
+use types::{NodeId, parse_duration};
 pub(crate) use values::unhex;
 pub use values::{Address, Secret, SecretBytes};
-use values::{is_host, switch};
+use values::{is_host, parse_bool};
 pub use webhooks::{Webhook, Webhooks};
-pub use whoami::whoami;
 
 /// One start of the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,13 +76,13 @@ pub struct Config {
     /// The root credential, if the environment gives one; else the one that is kept, or a new one.
     pub root: Option<Credential>,
     /// Which drives are taken that are fit for tests only.
-    pub lenience: Lenience,
+    pub fs_policy: FsPolicy,
     /// The region of requests; none accepts any.
     pub region: Option<String>,
     /// Names under which buckets are sub-domains, in lower case.
     pub domains: Vec<String>,
     /// Whose pages browsers may let talk to it.
-    pub origins: Origins,
+    pub cors_origins: CorsOrigins,
     /// Bounds of the door.
     pub limits: Limits,
     /// What is printed, and how.
@@ -90,13 +90,13 @@ pub struct Config {
     /// Who may read metrics.
     pub metrics: MetricsAccess,
     /// Whose word counts, and how long.
-    pub trust: Trust,
+    pub trust: TrustConfig,
     /// How fast upkeep works, and when.
-    pub pace: Pace,
+    pub maintenance: MaintenanceConfig,
     /// Limits on the cluster state, for changes made through this node.
-    pub state_limits: ledger::Limits,
+    pub state_limits: cluster_state::Limits,
     /// Who else says who may have sessions.
-    pub guests: Guests,
+    pub identity: IdentityConfig,
     /// Who is told of requests and logs.
     pub webhooks: Webhooks,
     /// Where this node keeps what must not lie on its drives.
@@ -104,11 +104,11 @@ pub struct Config {
     /// The cluster's secret, if it is given and not made.
     pub cluster_secret: Option<SecretBytes>,
     /// The keys of encrypted objects.
-    pub keys: ObjectKeys,
+    pub keys: KmsConfig,
     /// What its owner should know about this configuration; one line each.
     pub warnings: Vec<String>,
     /// Of what it was made, for when settings change.
-    pub told: Told,
+    pub startup_env: StartupEnv,
 }
 
 /// Bounds of the door.
@@ -117,15 +117,15 @@ pub struct Limits {
     /// Requests served at once; none leaves the number to the door.
     pub requests_max: Option<usize>,
     /// How long a request may wait for its turn.
-    pub request_wait: Duration,
+    pub queue_timeout: Duration,
     /// How long a client may take to send the head of a request.
-    pub head_wait: Duration,
+    pub header_timeout: Duration,
     /// How long a connection may stay idle.
-    pub idle_wait: Duration,
+    pub idle_timeout: Duration,
     /// How long a stopping server waits for requests in flight.
-    pub drain_wait: Duration,
+    pub shutdown_timeout: Duration,
     /// How long sessions last, whatever is asked for; none leaves it to those who ask.
-    pub session_life: Option<Duration>,
+    pub session_duration: Option<Duration>,
 }
 
 /// What is printed, and how.
@@ -169,8 +169,8 @@ pub enum MetricsAccess {
 }
 
 /// The configuration of a server with these flags.
-fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
-    refuse_absent(flags)?;
+fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
+    reject_unsupported_flags(flags)?;
     let mut warnings = settings.check_names()?;
     if flags.server.console_address.is_some() || settings.value("CONSOLE_ADDRESS").is_some() {
         warnings.push("--console-address is ignored: the console is not there yet".to_owned());
@@ -181,29 +181,29 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
         ));
     }
     let is_on = |name| match settings.value(name) {
-        Some(setting) => setting.read(switch, "on or off"),
+        Some(setting) => setting.parse_with(parse_bool, "on or off"),
         None => Ok(false),
     };
     let dev = is_on("DEV")?;
-    let lenience = match (dev, is_on("CI_CD")?) {
-        (true, _) => Lenience::All,
-        (false, true) => Lenience::Memory,
-        (false, false) => Lenience::Strict,
+    let fs_policy = match (dev, is_on("CI_CD")?) {
+        (true, _) => FsPolicy::AllowAll,
+        (false, true) => FsPolicy::AllowMemory,
+        (false, false) => FsPolicy::Strict,
     };
     let certs_dir = certs_dir(flags, settings);
     let certs_dir = certs_dir.as_deref();
     let tls = certificates::read(settings, certs_dir, flags.server.tls.as_deref())?;
-    let named = settings.value("CERTS_DIR").map(|setting| setting.value);
-    if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(named.as_deref())) {
+    let configured = settings.value("CERTS_DIR").map(|setting| setting.value);
+    if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(configured.as_deref())) {
         // `--config-dir` alone does not ask for TLS.
-        if flags.common.certs_dir.is_some() || named.is_some() {
+        if flags.common.certs_dir.is_some() || configured.is_some() {
             certificates::check_directory(directory)?;
         }
         warnings.push(format!("{directory} holds no public.crt and private.key"));
     }
     let address = address(flags, settings)?;
-    let named = &flags.server.drives;
-    let drives = drives::read(settings, named, address.port, &tls, &mut warnings)?;
+    let configured = &flags.server.drives;
+    let drives = drives::read(settings, configured, address.port, &tls, &mut warnings)?;
     Ok(Config {
         address,
         tls,
@@ -211,17 +211,17 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
         allow_weaker_pool: flags.server.allow_weaker_pool || is_on("ALLOW_WEAKER_POOL")?,
         nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
         root: credential::root(settings, dev, &mut warnings)?,
-        lenience,
+        fs_policy,
         region: region(settings)?,
         domains: domains(settings)?,
-        origins: Origins::read(settings, &mut warnings),
+        cors_origins: CorsOrigins::read(settings, &mut warnings),
         limits: limits(flags, settings)?,
         output: output(flags, settings)?,
         metrics: metrics_access(settings)?,
         trust: trust::read(settings)?,
-        pace: pace(settings)?,
+        maintenance: maintenance_config(settings)?,
         state_limits: state_limits(settings)?,
-        guests: guests::read(settings, certs_dir, &mut warnings)?,
+        identity: identity::read(settings, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(settings, certs_dir)?,
         state_dir: settings
             .value("STATE_DIR")
@@ -231,8 +231,8 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
             settings,
             key_servers::read(settings, certs_dir, &mut warnings)?,
         )?,
-        warnings: checked_optimize(settings, warnings)?,
-        told: Told::new(settings, certs_dir),
+        warnings: check_storage_class_optimize(settings, warnings)?,
+        startup_env: StartupEnv::new(settings, certs_dir),
     })
 }
 
@@ -240,19 +240,19 @@ fn config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
 fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
     let config_dir = flags.server.config_dir.as_ref();
     let config_dir = config_dir.filter(|_| settings.value("CERTS_DIR").is_none());
-    let named = flags.common.certs_dir.clone();
-    named.or(config_dir.map(|directory| format!("{directory}/certs")))
+    let configured = flags.common.certs_dir.clone();
+    configured.or(config_dir.map(|directory| format!("{directory}/certs")))
 }
 
 /// Flags that MinIO has and whose features are not there yet.
-fn refuse_absent(flags: &Flags) -> Result<(), Error> {
-    let absent = [
+fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
+    let unsupported = [
         ("--ftp", !flags.server.ftp.is_empty()),
         ("--sftp", !flags.server.sftp.is_empty()),
         ("--config", flags.server.config.is_some()),
         ("--interface", flags.server.interface.is_some()),
     ];
-    match absent.into_iter().find(|(_, given)| *given) {
+    match unsupported.into_iter().find(|(_, given)| *given) {
         Some((name, _)) => Err(Error::setting(name, "not implemented")),
         None => Ok(()),
     }
@@ -266,7 +266,7 @@ fn address(flags: &Flags, settings: &Settings<'_>) -> Result<Address, Error> {
         value: value.clone(),
     });
     match flag.or_else(|| settings.value("ADDRESS")) {
-        Some(setting) => setting.read(Address::parse, expected),
+        Some(setting) => setting.parse_with(Address::parse, expected),
         None => Ok(Address {
             host: String::new(),
             port: 9000,
@@ -283,7 +283,7 @@ fn domains(settings: &Settings<'_>) -> Result<Vec<String>, Error> {
         let host = Address::parse(&text).map_or(text, |address| address.host);
         is_host(&host).then_some(host)
     };
-    setting.read(
+    setting.parse_with(
         |text| text.split(',').map(domain).collect(),
         "a list of domain names",
     )
@@ -295,25 +295,27 @@ fn limits(flags: &Flags, settings: &Settings<'_>) -> Result<Limits, Error> {
             name: name.to_owned(),
             value: value.clone(),
         }
-        .read(duration, "a duration such as 30s"),
+        .parse_with(parse_duration, "a duration such as 30s"),
         None => Ok(Duration::from_secs(default)),
     };
-    let (requests_max, request_wait) = admission(settings)?;
-    let whole = |text: &str| duration(text).filter(|life| admin::SESSION_LIFE.contains(life));
-    let session_life = settings
+    let (requests_max, queue_timeout) = request_limits(settings)?;
+    let parse_lifetime = |text: &str| {
+        parse_duration(text).filter(|lifetime| admin_api::SESSION_DURATION_RANGE.contains(lifetime))
+    };
+    let session_duration = settings
         .value("STS_DURATION")
-        .map(|setting| setting.read(whole, "a duration from 15m to 8760h"));
+        .map(|setting| setting.parse_with(parse_lifetime, "a duration from 15m to 8760h"));
     Ok(Limits {
         requests_max,
-        request_wait,
-        head_wait: flag(
+        queue_timeout,
+        header_timeout: flag(
             "--read-header-timeout",
             &flags.server.read_header_timeout,
             10,
         )?,
-        idle_wait: flag("--idle-timeout", &flags.server.idle_timeout, 75)?,
-        drain_wait: flag("--shutdown-timeout", &flags.server.shutdown_timeout, 30)?,
-        session_life: session_life.transpose()?,
+        idle_timeout: flag("--idle-timeout", &flags.server.idle_timeout, 75)?,
+        shutdown_timeout: flag("--shutdown-timeout", &flags.server.shutdown_timeout, 30)?,
+        session_duration: session_duration.transpose()?,
     })
 }
 
@@ -325,7 +327,7 @@ fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
     };
     let format = match settings.value("LOG_FORMAT") {
         _ if flags.common.json => LogFormat::Json,
-        Some(setting) => setting.read(format, "human or json")?,
+        Some(setting) => setting.parse_with(format, "human or json")?,
         None => LogFormat::Human,
     };
     let banner = if flags.common.quiet {
@@ -346,13 +348,13 @@ fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
 }
 
 fn metrics_access(settings: &Settings<'_>) -> Result<MetricsAccess, Error> {
-    let grammar = |text: &str| match text.to_ascii_lowercase().as_str() {
+    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
         "jwt" => Some(MetricsAccess::Token),
         "public" => Some(MetricsAccess::Public),
         _ => None,
     };
     match settings.value("PROMETHEUS_AUTH_TYPE") {
-        Some(setting) => setting.read(grammar, "jwt or public"),
+        Some(setting) => setting.parse_with(parser, "jwt or public"),
         None => Ok(MetricsAccess::Token),
     }
 }
@@ -365,11 +367,11 @@ fn cluster_secret(settings: &Settings<'_>) -> Result<Option<SecretBytes>, Error>
     let problem = "not 32 bytes as base64 or hexadecimal digits";
     SecretBytes::parse(&setting.value)
         .map(Some)
-        .ok_or_else(|| setting.wrong(problem))
+        .ok_or_else(|| setting.error(problem))
 }
 
 /// Parity always grows while drives are away; the wish to trade that for space is only noted.
-fn checked_optimize(
+fn check_storage_class_optimize(
     settings: &Settings<'_>,
     mut warnings: Vec<String>,
 ) -> Result<Vec<String>, Error> {
@@ -377,7 +379,7 @@ fn checked_optimize(
         match setting.value.as_str() {
             "availability" => {}
             "capacity" => warnings.push(format!("{} is ignored: not there yet", setting.name)),
-            _ => return Err(setting.wrong("neither availability nor capacity")),
+            _ => return Err(setting.error("neither availability nor capacity")),
         }
     }
     Ok(warnings)

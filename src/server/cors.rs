@@ -13,28 +13,28 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Empty};
 use hyper::body::Incoming;
 
-use crate::config::Origins;
+use crate::config::CorsOrigins;
 use crate::listen::{Caller, Service};
 
 /// How many seconds a browser may go by the answer to a preflight.
-const KEPT_S: u16 = 600;
+const PREFLIGHT_MAX_AGE_SECS: u16 = 600;
 
 /// A service that answers preflights itself, and lets pages see the answers of `inner`.
 pub(crate) struct Cors<S> {
-    pub(crate) origins: Origins,
+    pub(crate) origins: CorsOrigins,
     pub(crate) inner: S,
 }
 
 impl<S> Cors<S> {
     /// What the page that asks is told of its origin, if that is allowed.
-    fn allowed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN)?.to_str().ok()?;
         self.origins.allow(origin)?.parse().ok()
     }
 }
 
 /// Preflights are not signed, and their answers tell nothing of buckets.
-fn preflight(asked: &HeaderMap, is_allowed: bool) -> Response<Empty<Bytes>> {
+fn preflight(request_headers: &HeaderMap, is_allowed: bool) -> Response<Empty<Bytes>> {
     let mut response = Response::new(Empty::new());
     if !is_allowed {
         *response.status_mut() = StatusCode::FORBIDDEN;
@@ -44,9 +44,9 @@ fn preflight(asked: &HeaderMap, is_allowed: bool) -> Response<Empty<Bytes>> {
     let headers = response.headers_mut();
     let methods = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
-    headers.insert(ACCESS_CONTROL_MAX_AGE, KEPT_S.into());
+    headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_MAX_AGE_SECS.into());
     // A star would not cover `Authorization`.
-    for names in asked.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+    for names in request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }
     response
@@ -56,12 +56,12 @@ impl<S: Service> Service for Cors<S> {
     type Body = Either<Empty<Bytes>, S::Body>;
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
-        let asked = request.headers();
-        let allowed = self.allowed(asked);
+        let request_headers = request.headers();
+        let allowed = self.allowed_origin(request_headers);
         let is_preflight = request.method() == Method::OPTIONS
-            && asked.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+            && request_headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let mut response = match is_preflight {
-            true => preflight(asked, allowed.is_some()).map(Either::Left),
+            true => preflight(request_headers, allowed.is_some()).map(Either::Left),
             false => self.inner.call(request, caller).await.map(Either::Right),
         };
         let headers = response.headers_mut();

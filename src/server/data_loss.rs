@@ -5,16 +5,19 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use drive::{DamagePolicy, Drive, Formatted, LocalDrive, Options, Register, Scan, Space, Want};
-use ledger::{Remains, State};
+use cluster_state::{LocalRaftState, State};
+use drive::{
+    DamagePolicy, Drive, DriveFormat, KeySpace, LocalDrive, Options, RecordKey, Scan,
+    VersionSelector,
+};
 use tokio::task::block_in_place;
-use types::Kind;
+use types::RecordKind;
 
 use crate::config::LossConsent;
-use crate::form::{Formed, Looked, SecretError};
+use crate::discovery::{DriveDiscovery, SecretError, Topology};
 
 /// Records per page when scanning for objects without a bucket.
-const PAGE_ROWS: usize = 256;
+const SCAN_PAGE_LEN: usize = 256;
 
 /// Why a recovery command stopped before dropping data.
 #[derive(Debug, thiserror::Error)]
@@ -50,18 +53,18 @@ fn drive_error(path: &Path) -> impl Fn(drive::Error) -> LossError {
 /// Discards the unrepairable metadata of standalone drives, after listing the affected objects
 /// and obtaining consent. `backup` is the cluster state that is about to be restored.
 pub(crate) async fn discard_damage(
-    looked: &Looked,
+    discovery: &DriveDiscovery,
     backup: Option<&State>,
     consent: LossConsent,
 ) -> Result<(), LossError> {
-    let mut drives = looked.ours();
+    let mut drives = discovery.deployment_drives();
     drives.retain(|(_, formatted)| formatted.is_standalone());
-    for (path, Formatted { identity, .. }) in drives {
-        let secret = looked.secret()?;
+    for (path, DriveFormat { identity, .. }) in drives {
+        let secret = discovery.secret()?;
         let open = |on_damage| {
             let options = Options {
                 on_damage,
-                ..Options::new(secret.of_drives())
+                ..Options::new(secret.drive_secret())
             };
             block_in_place(|| LocalDrive::open(path, identity, &options))
         };
@@ -72,13 +75,14 @@ pub(crate) async fn discard_damage(
         let Some(loss) = block_in_place(|| drive.assess_loss()).map_err(drive_error(path))? else {
             continue;
         };
-        let remains = Remains::gather(vec![Arc::new(drive)], &secret).await;
-        let state = remains.ok().map(|remains| remains.state());
+        let local_state =
+            LocalRaftState::read_accepting_stale(vec![Arc::new(drive)], &secret).await;
+        let state = local_state.ok().map(|local_state| local_state.state());
         let state = state.filter(|state| !state.deployment.is_empty());
         let names = bucket_names(state.as_deref().into_iter().chain(backup));
         let heading = format!("{} is damaged: {}.", path.display(), loss.cause);
         list_objects(&heading, &loss.objects, &names)?;
-        if state.is_none() && backup.is_none() && looked.directories() == 1 {
+        if state.is_none() && backup.is_none() && discovery.dir_count() == 1 {
             writeln!(
                 io::stdout(),
                 "The cluster state is damaged too, so every bucket may be lost. If you have a \
@@ -101,13 +105,13 @@ pub(crate) async fn discard_damage(
 /// Obtains consent if replacing the cluster state by `next` drops buckets, or leaves objects on
 /// this node's drives without one. `previous` is `None` if the current state is unreadable.
 pub(crate) async fn confirm_buckets(
-    formed: &Formed,
+    topology: &Topology,
     previous: Option<&State>,
     next: &State,
     consent: LossConsent,
 ) -> Result<(), LossError> {
-    let (names, kept) = (bucket_names(previous), bucket_names([next]));
-    let dropped = names.iter().filter(|(id, _)| !kept.contains_key(id));
+    let (names, retained) = (bucket_names(previous), bucket_names([next]));
+    let dropped = names.iter().filter(|(id, _)| !retained.contains_key(id));
     let mut findings: Vec<String> = dropped
         .map(|(_, name)| format!("Bucket {name} will be dropped."))
         .collect();
@@ -118,8 +122,8 @@ pub(crate) async fn confirm_buckets(
         );
     }
     let mut orphans = BTreeSet::new();
-    for drive in formed.local() {
-        if let Err(error) = find_orphans(&drive, &kept, &mut orphans).await {
+    for drive in topology.open_drives() {
+        if let Err(error) = find_orphans(&drive, &retained, &mut orphans).await {
             findings.push(format!(
                 "{} could not be checked: {error}.",
                 drive.path().display()
@@ -150,7 +154,7 @@ fn bucket_names<'a>(states: impl IntoIterator<Item = &'a State>) -> BucketNames<
 async fn find_orphans(
     drive: &LocalDrive,
     buckets: &BucketNames<'_>,
-    orphans: &mut BTreeSet<Register>,
+    orphans: &mut BTreeSet<RecordKey>,
 ) -> Result<(), drive::Error> {
     let mut next = Some(Vec::new());
     while let Some(mut start) = next {
@@ -162,23 +166,23 @@ async fn find_orphans(
             start,
             prefix: Vec::new(),
             delimiter: None,
-            want: Want::All,
-            rows_max: PAGE_ROWS,
+            selector: VersionSelector::All,
+            max_records: SCAN_PAGE_LEN,
         };
         let page = drive.scan(scan).await?;
         let mut versions = BTreeSet::new();
-        for row in &page.rows {
+        for record in &page.records {
             // The first record of a version is its newest.
-            if versions.insert((row.register.start, row.head.version))
-                && row.head.kind == Kind::Object
+            if versions.insert((record.record_key.start, record.header.version))
+                && record.header.kind == RecordKind::Object
                 && let Some(name) = page
-                    .names
-                    .get(row.register.start as usize..row.register.end as usize)
-                && let Some(register) = Register::from_bytes(name)
-                && register.space() == Space::Objects
-                && !buckets.contains_key(&register.bucket().as_u64())
+                    .key_bytes
+                    .get(record.record_key.start as usize..record.record_key.end as usize)
+                && let Some(record_key) = RecordKey::from_bytes(name)
+                && record_key.space() == KeySpace::Objects
+                && !buckets.contains_key(&record_key.bucket().as_u64())
             {
-                orphans.insert(register);
+                orphans.insert(record_key);
             }
         }
         next = page.next;
@@ -186,7 +190,7 @@ async fn find_orphans(
     Ok(())
 }
 
-fn list_objects(heading: &str, objects: &[Register], names: &BucketNames<'_>) -> io::Result<()> {
+fn list_objects(heading: &str, objects: &[RecordKey], names: &BucketNames<'_>) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(
         out,

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, Standing, Status};
+use cluster_state::{ClusterState, ClusterStateConfig, can_read_records, without_failed_pools};
+use drive::{Drive, RebuildState, Status};
 use futures_util::future::join_all;
-use ledger::{Ledger, LedgerConfig, can_read_records, without_failed_pools};
 use tokio::time::sleep;
 
-use crate::form::Formed;
-use crate::intent::{IntentError, blame, check_pools, votes_by_right};
-use crate::shutdown::Reins;
+use crate::discovery::Topology;
+use crate::shutdown::ServiceControl;
+use crate::state_init::{StateInitError, check_pools, explain_open_error, is_quorum_member};
 
 /// How often a degraded node checks whether it can return to full service.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,49 +21,52 @@ fn is_writable(drive: &dyn Drive) -> bool {
 }
 
 /// Returns how many more writable drives this node needs to store the cluster state.
-pub(crate) fn drives_needed(formed: &Formed) -> usize {
-    let drives = without_failed_pools(formed.drives());
+pub(crate) fn drives_needed(topology: &Topology) -> usize {
+    let drives = without_failed_pools(topology.drives());
     let writable = drives.iter().filter(|drive| is_writable(drive.as_ref()));
     (drives.len() / 2 + 1).saturating_sub(writable.count())
 }
 
 /// Opens the cluster state, detached if too few drives can store it.
 pub(crate) async fn open_cluster_state(
-    formed: &Formed,
-    config: LedgerConfig,
-) -> Result<Arc<Ledger>, IntentError> {
-    let mut opened = match drives_needed(formed) {
-        0 => Ledger::open(config.clone()).await,
-        _ => Err(ledger::Error::TooFewDrives),
+    topology: &Topology,
+    config: ClusterStateConfig,
+) -> Result<Arc<ClusterState>, StateInitError> {
+    let mut opened = match drives_needed(topology) {
+        0 => ClusterState::open(config.clone()).await,
+        _ => Err(cluster_state::Error::TooFewDrives),
     };
-    if matches!(opened, Err(ledger::Error::TooFewDrives)) && formed.added.is_empty() {
-        opened = Ledger::open_detached(config).await;
+    if matches!(opened, Err(cluster_state::Error::TooFewDrives)) && topology.added.is_empty() {
+        opened = ClusterState::open_detached(config).await;
     }
-    let ledger = opened.map_err(|error| blame(formed, error))?;
-    if ledger.is_detached() {
+    let cluster_state = opened.map_err(|error| explain_open_error(topology, error))?;
+    if cluster_state.is_detached() {
         tracing::error!(
-            drives_needed = drives_needed(formed).max(1),
+            drives_needed = drives_needed(topology).max(1),
             "too few drives to store the cluster state on this node; mount or replace the offline drives"
         );
     }
-    Ok(ledger)
+    Ok(cluster_state)
 }
 
 /// Checks the drives against a read-only cluster state, which cannot admit any.
-pub(crate) fn prepare_read_only(ledger: &Ledger, formed: &Formed) -> Result<(), IntentError> {
-    let state = ledger.view();
-    check_pools(&state, formed)?;
-    for seat in formed.own() {
-        let is_stale = seat.local().is_some_and(|drive| {
-            drive.standing() == Standing::Voting
+pub(crate) fn prepare_read_only(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+) -> Result<(), StateInitError> {
+    let state = cluster_state.view();
+    check_pools(&state, topology)?;
+    for handle in topology.local_handles() {
+        let is_stale = handle.local().is_some_and(|drive| {
+            drive.rebuild_state() == RebuildState::InSync
                 && state.has_pool(drive.identity().pool)
-                && !votes_by_right(&state, &drive)
+                && !is_quorum_member(&state, &drive)
         });
-        if is_stale && ledger.is_detached() {
+        if is_stale && cluster_state.is_detached() {
             // This drive counted toward the half from which the state was read.
-            return Err(ledger::Error::TooFewDrives.into());
+            return Err(cluster_state::Error::TooFewDrives.into());
         } else if is_stale {
-            seat.refuse("the drive must be rebuilt, but the cluster state is read-only");
+            handle.mark_offline("the drive must be rebuilt, but the cluster state is read-only");
         }
     }
     tracing::error!("starting read-only: writes return 503 until offline drives are replaced");
@@ -72,31 +75,31 @@ pub(crate) fn prepare_read_only(ledger: &Ledger, formed: &Formed) -> Result<(), 
 
 /// Restarts a detached or read-only node as soon as a normal start can succeed.
 pub(crate) async fn restart_when_recovered(
-    formed: Arc<Formed>,
-    ledger: Arc<Ledger>,
-    reins: Arc<Reins>,
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+    control: Arc<ServiceControl>,
 ) {
-    while ledger.is_detached() || ledger.is_read_only() {
+    while cluster_state.is_detached() || cluster_state.is_read_only() {
         sleep(RECOVERY_CHECK_INTERVAL).await;
-        if ledger.is_detached() && can_store_state(&formed).await
-            || ledger.is_read_only_over().await
+        if cluster_state.is_detached() && can_store_state(&topology).await
+            || cluster_state.is_read_only_over().await
         {
-            return restart(&reins);
+            return restart(&control);
         }
     }
 }
 
-async fn can_store_state(formed: &Formed) -> bool {
-    if drives_needed(formed) > 0 {
+async fn can_store_state(topology: &Topology) -> bool {
+    if drives_needed(topology) > 0 {
         return false;
     }
-    let drives = without_failed_pools(formed.drives());
+    let drives = without_failed_pools(topology.drives());
     let readable = join_all(drives.iter().map(|drive| can_read_records(drive.as_ref()))).await;
     2 * readable.into_iter().filter(|readable| *readable).count() > drives.len()
 }
 
 /// Restarts the process, so that startup compares all drives and reloads the cluster state.
-pub(crate) fn restart(reins: &Reins) {
+pub(crate) fn restart(control: &ServiceControl) {
     tracing::warn!("enough drives are available again; restarting to return to full service");
-    reins.restart_unless_stopping();
+    control.restart_unless_stopping();
 }

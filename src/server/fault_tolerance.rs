@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin::{FaultTolerance, Tolerance};
+use admin_api::{FaultTolerance, Tolerance};
 use drive::{Drive, Status};
 use types::Geometry;
 
-use crate::form::Set;
-use crate::front::Node;
+use crate::discovery::SetLayout;
+use crate::drive_handle::DriveHandle;
 use crate::health::{SetHealth, WriteBlocker};
-use crate::seat::Seat;
-use crate::this_node::ThisNode;
+use crate::local_node::LocalNode;
+use crate::router::MonitoredNode;
 
 /// An erasure set with the node and status of each drive.
-struct SetLayout {
+struct SetStatus {
     geometry: Geometry,
     pool: u16,
     /// Unused sets hold no objects, but their drives still store the Raft log.
@@ -23,20 +23,28 @@ struct SetLayout {
 }
 
 /// Returns the tolerance of the deployment when all drives are healthy.
-pub(crate) fn nominal(node: &ThisNode) -> FaultTolerance {
-    let state = node.ledger.view();
-    let sets = layouts(node, |pool| !state.pools.is_out(pool), |_| Status::Online);
+pub(crate) fn nominal(node: &LocalNode) -> FaultTolerance {
+    let state = node.cluster_state.view();
+    let sets = set_statuses(
+        node,
+        |pool| !state.pools.is_decommissioned(pool),
+        |_| Status::Online,
+    );
     compute(&sets, &voters(node))
 }
 
 /// Returns how many more failures the deployment tolerates now.
-pub(crate) fn remaining(node: &ThisNode) -> FaultTolerance {
-    let sets = layouts(node, |pool| node.store.uses(pool), Seat::status);
+pub(crate) fn remaining(node: &LocalNode) -> FaultTolerance {
+    let sets = set_statuses(
+        node,
+        |pool| node.store.is_pool_in_use(pool),
+        DriveHandle::status,
+    );
     let (tolerance, health) = (compute(&sets, &voters(node)), node.health());
     let has_raft = health.blocker != Some(WriteBlocker::NoRaftQuorum);
     // Leaseholders keep committing objects without Raft.
-    let accepts_objects =
-        health.is_writable() || (!has_raft && !node.ledger.is_read_only() && node.all_slots_held());
+    let accepts_objects = health.is_writable()
+        || (!has_raft && !node.cluster_state.is_read_only() && node.all_slots_leased());
     FaultTolerance {
         read: tolerance.read.filter(|_| !health.blocks_requests()),
         write: tolerance.write.filter(|_| accepts_objects),
@@ -45,15 +53,19 @@ pub(crate) fn remaining(node: &ThisNode) -> FaultTolerance {
 }
 
 /// Whether enough voters can write the Raft log. Raft itself notices only at the next change.
-pub(crate) fn has_raft_drives(node: &ThisNode) -> bool {
-    raft_tolerance(&layouts(node, |_| true, Seat::status), &voters(node)).is_some()
+pub(crate) fn has_raft_drives(node: &LocalNode) -> bool {
+    raft_tolerance(
+        &set_statuses(node, |_| true, DriveHandle::status),
+        &voters(node),
+    )
+    .is_some()
 }
 
 /// Returns a warning if a cluster's layout does not survive the failure of one node.
-pub(crate) fn layout_warning(node: &ThisNode) -> Option<&'static str> {
+pub(crate) fn layout_warning(node: &LocalNode) -> Option<&'static str> {
     let tolerance = nominal(node);
     match (
-        node.formed.nodes().len(),
+        node.topology.nodes().len(),
         tolerance.read?.nodes.min(tolerance.write?.nodes),
     ) {
         (2, 0) => Some(
@@ -68,36 +80,40 @@ pub(crate) fn layout_warning(node: &ThisNode) -> Option<&'static str> {
 }
 
 /// Returns the Raft voters. A node that started without its Raft log assumes that all nodes vote.
-fn voters(node: &ThisNode) -> BTreeSet<u64> {
-    let voters = node.ledger.voters();
+fn voters(node: &LocalNode) -> BTreeSet<u64> {
+    let voters = node.cluster_state.voters();
     match voters.is_empty() {
         true => node
-            .formed
-            .seats()
-            .map(|seat| seat.node().as_u64())
+            .topology
+            .handles()
+            .map(|handle| handle.node().as_u64())
             .collect(),
         false => voters,
     }
 }
 
-fn layouts(
-    node: &ThisNode,
+fn set_statuses(
+    node: &LocalNode,
     in_use: impl Fn(u16) -> bool,
-    status: fn(&Seat) -> Status,
-) -> Vec<SetLayout> {
-    let drive = |seat: &Arc<Seat>| (seat.node().as_u64(), status(seat));
-    let layout = |set: &Set<Arc<Seat>>| SetLayout {
+    status: fn(&DriveHandle) -> Status,
+) -> Vec<SetStatus> {
+    let drive = |handle: &Arc<DriveHandle>| (handle.node().as_u64(), status(handle));
+    let layout = |set: &SetLayout<Arc<DriveHandle>>| SetStatus {
         geometry: node.classes(set).standard,
-        pool: set.at.0,
-        in_use: in_use(set.at.0),
-        drives: set.seats.iter().map(drive).collect(),
+        pool: set.id.0,
+        in_use: in_use(set.id.0),
+        drives: set.drives.iter().map(drive).collect(),
     };
-    node.formed.sets.iter().map(layout).collect()
+    node.topology.sets.iter().map(layout).collect()
 }
 
-fn compute(sets: &[SetLayout], voters: &BTreeSet<u64>) -> FaultTolerance {
-    let weakest = |of: fn(&SetLayout) -> Option<Tolerance>| {
-        let each: Option<Vec<Tolerance>> = sets.iter().filter(|set| set.in_use).map(of).collect();
+fn compute(sets: &[SetStatus], voters: &BTreeSet<u64>) -> FaultTolerance {
+    let weakest = |tolerance_of: fn(&SetStatus) -> Option<Tolerance>| {
+        let each: Option<Vec<Tolerance>> = sets
+            .iter()
+            .filter(|set| set.in_use)
+            .map(tolerance_of)
+            .collect();
         each?.into_iter().reduce(|a, b| Tolerance {
             drives: a.drives.min(b.drives),
             nodes: a.nodes.min(b.nodes),
@@ -118,7 +134,7 @@ fn compute(sets: &[SetLayout], voters: &BTreeSet<u64>) -> FaultTolerance {
 }
 
 /// Raft needs a majority of its voters, and each voter needs a majority of its own drives.
-fn raft_tolerance(sets: &[SetLayout], voters: &BTreeSet<u64>) -> Option<Tolerance> {
+fn raft_tolerance(sets: &[SetStatus], voters: &BTreeSet<u64>) -> Option<Tolerance> {
     let failures_to_stop = |voter: &u64| {
         let mut pools: BTreeMap<u16, (usize, usize)> = BTreeMap::new();
         for set in sets {
@@ -146,7 +162,7 @@ fn raft_tolerance(sets: &[SetLayout], voters: &BTreeSet<u64>) -> Option<Toleranc
     Some(Tolerance { drives, nodes })
 }
 
-impl SetLayout {
+impl SetStatus {
     fn online(&self) -> impl Iterator<Item = &(u64, Status)> {
         self.drives
             .iter()
@@ -160,10 +176,10 @@ impl SetLayout {
                 .count()
         };
         SetHealth {
-            at: (0, 0),
+            id: (0, 0),
             geometry: self.geometry,
             online: self.online().count(),
-            healing: count(Status::Joining),
+            healing: count(Status::Rebuilding),
             read_only: count(Status::ReadOnly),
             full: count(Status::Full),
             local: 0,
@@ -202,7 +218,7 @@ mod tests {
             true => (u64::from(index / each), Status::Offline("".into())),
             false => (u64::from(index / each), Status::Online),
         };
-        let set = SetLayout {
+        let set = SetStatus {
             geometry: Geometry::new(nodes * each - parity, parity).unwrap(),
             pool: 0,
             in_use: true,

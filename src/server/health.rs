@@ -56,7 +56,7 @@ pub(crate) enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SetHealth {
     /// The pool, and the number of the set within it.
-    pub(crate) at: (u16, u16),
+    pub(crate) id: (u16, u16),
     /// The geometry of the standard class with all drives there.
     pub(crate) geometry: Geometry,
     /// Drives that answer, this node's among them.
@@ -91,19 +91,20 @@ impl SetHealth {
 
     /// Whether the set can be read, all of it: a drive that is being rebuilt may lack any shard.
     pub(crate) fn is_readable(&self) -> bool {
-        self.voting() >= self.read_quorum()
+        self.quorum_drives() >= self.read_quorum()
     }
 
     /// Whether the set can be written. A drive that is being rebuilt takes a write, but has no say
     /// in what was there before.
     pub(crate) fn is_writable(&self) -> bool {
-        let takers = self.online.saturating_sub(self.read_only + self.full);
-        takers >= self.write_quorum(takers) && self.voting() >= self.geometry.read_quorum()
+        let writable = self.online.saturating_sub(self.read_only + self.full);
+        writable >= self.write_quorum(writable)
+            && self.quorum_drives() >= self.geometry.read_quorum()
     }
 
     /// How many more drives may fail before reads do. `None` if reads already fail.
     pub(crate) fn read_tolerance(&self) -> Option<usize> {
-        self.voting().checked_sub(self.read_quorum())
+        self.quorum_drives().checked_sub(self.read_quorum())
     }
 
     /// How many more drives may fail before writes do. `None` if writes already fail.
@@ -119,8 +120,8 @@ impl SetHealth {
     }
 
     /// Whether requests are worth sending: what is new, or rebuilt already, is served.
-    fn answers(&self) -> bool {
-        self.online >= self.read_quorum() && self.voting() >= self.geometry.read_quorum()
+    fn can_serve(&self) -> bool {
+        self.online >= self.read_quorum() && self.quorum_drives() >= self.geometry.read_quorum()
     }
 
     /// Whether the set could be read and written without this node.
@@ -139,31 +140,36 @@ impl SetHealth {
         rest.is_readable() && rest.is_writable()
     }
 
-    fn voting(&self) -> usize {
+    fn quorum_drives(&self) -> usize {
         self.online.saturating_sub(self.healing)
     }
 }
 
 /// What the ledger's majority means for writes. It grants slots, so where more nodes than voters may die, drives do not tell all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Majority {
+pub(crate) enum RaftMargin {
     /// Most voters live, also without this node.
-    Ample,
+    Spare,
     /// Not without this node. Or they do not even with it, but all holders of slots live.
-    Scant,
+    Minimal,
     /// Some slots have no living holder, and nobody can grant them.
-    Missed,
+    Lost,
 }
 
-impl Majority {
+impl RaftMargin {
     /// With so many `voters`, of which so many are `living`, and so many of these are `others` than this node.
-    pub(crate) fn of(voters: usize, living: usize, others: usize, all_held: bool) -> Self {
-        if 2 * others > voters {
-            Self::Ample
-        } else if all_held || 2 * living > voters {
-            Self::Scant
+    pub(crate) fn classify(
+        voters: usize,
+        live: usize,
+        live_peers: usize,
+        all_leased: bool,
+    ) -> Self {
+        if 2 * live_peers > voters {
+            Self::Spare
+        } else if all_leased || 2 * live > voters {
+            Self::Minimal
         } else {
-            Self::Missed
+            Self::Lost
         }
     }
 }
@@ -192,7 +198,7 @@ pub(crate) struct HealthView {
     pub(crate) phase: Phase,
     /// Every set of every pool; none while drives are not open.
     pub(crate) sets: Vec<SetHealth>,
-    pub(crate) majority: Majority,
+    pub(crate) raft_margin: RaftMargin,
     /// Whether this cluster node has lost contact with the Raft quorum, outside read-only mode.
     pub(crate) may_be_partitioned: bool,
     /// A condition of this node that blocks writes whatever the state of the sets.
@@ -205,17 +211,17 @@ impl HealthView {
     /// Returns the pools in use that have an erasure set without read quorum.
     pub(crate) fn unavailable_pools(&self) -> BTreeSet<u16> {
         let unreadable = self.sets.iter().filter(|set| !set.is_readable());
-        unreadable.map(|set| set.at.0).collect()
+        unreadable.map(|set| set.id.0).collect()
     }
 
     /// Whether this node serves at least one whole pool. A lost pool affects all nodes alike, so
     /// failing the probe for it would make a load balancer drop the other pools too. A node that
     /// may be partitioned needs all pools, because other nodes may serve the ones it cannot reach.
     fn is_ready(&self) -> bool {
-        let mut pools = self.sets.chunk_by(|one, other| one.at.0 == other.at.0);
+        let mut pools = self.sets.chunk_by(|one, other| one.id.0 == other.id.0);
         self.phase == Phase::Serving
-            && pools.any(|sets| sets.iter().all(SetHealth::answers))
-            && (!self.may_be_partitioned || self.sets.iter().all(SetHealth::answers))
+            && pools.any(|sets| sets.iter().all(SetHealth::can_serve))
+            && (!self.may_be_partitioned || self.sets.iter().all(SetHealth::can_serve))
     }
 
     /// Whether every key can be written.
@@ -230,7 +236,7 @@ impl HealthView {
             false => WriteBlocker::NoWriteQuorum,
         };
         let sets = self.sets.iter().find(|set| !set.is_writable()).map(cause);
-        let leases = (self.majority == Majority::Missed).then_some(WriteBlocker::NoRaftQuorum);
+        let leases = (self.raft_margin == RaftMargin::Lost).then_some(WriteBlocker::NoRaftQuorum);
         sets.or(self.blocker).or(leases)
     }
 
@@ -259,7 +265,7 @@ impl HealthView {
 
 /// The answer to a probe: a status and headers, without a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct ProbeResponse {
     /// The HTTP status.
     pub(crate) status: u16,
     /// Headers, names in lower case.
@@ -267,45 +273,47 @@ pub(crate) struct Answer {
 }
 
 /// Answers a probe.
-pub(crate) fn answer(probe: Probe, view: &HealthView) -> Answer {
+pub(crate) fn evaluate(probe: Probe, view: &HealthView) -> ProbeResponse {
     let up = view.phase != Phase::Starting && !view.sets.is_empty();
     if !up {
         let status = if probe == Probe::Live { 200 } else { 503 };
-        return Answer {
+        return ProbeResponse {
             status,
             headers: vec![("x-minio-server-status", "offline".to_owned())],
         };
     }
-    let most = |quorum: &dyn Fn(&SetHealth) -> usize| {
+    let max_quorum = |quorum: &dyn Fn(&SetHealth) -> usize| {
         view.sets.iter().map(quorum).max().unwrap_or(0).to_string()
     };
-    let all = |is: fn(&SetHealth) -> bool| view.sets.iter().all(is);
+    let all = |predicate: fn(&SetHealth) -> bool| view.sets.iter().all(predicate);
     match probe {
-        Probe::Live => plain(true, 503),
-        Probe::Ready => plain(view.is_ready(), 503),
+        Probe::Live => status_response(true, 503),
+        Probe::Ready => status_response(view.is_ready(), 503),
         Probe::Read => {
-            let mut answer = plain(all(SetHealth::is_readable) && !view.blocks_requests(), 503);
-            answer
+            let mut response =
+                status_response(all(SetHealth::is_readable) && !view.blocks_requests(), 503);
+            response
                 .headers
-                .push(("x-minio-read-quorum", most(&SetHealth::read_quorum)));
-            answer
+                .push(("x-minio-read-quorum", max_quorum(&SetHealth::read_quorum)));
+            response
         }
-        Probe::Write => with_write_headers(plain(view.is_writable(), 503), view),
+        Probe::Write => with_write_headers(status_response(view.is_writable(), 503), view),
         Probe::Maintenance => {
-            let is_spare = view.majority == Majority::Ample && all(SetHealth::serves_without_node);
-            with_write_headers(plain(is_spare, 412), view)
+            let is_spare =
+                view.raft_margin == RaftMargin::Spare && all(SetHealth::serves_without_node);
+            with_write_headers(status_response(is_spare, 412), view)
         }
     }
 }
 
-fn plain(good: bool, bad: u16) -> Answer {
-    Answer {
-        status: if good { 200 } else { bad },
+fn status_response(healthy: bool, failure_status: u16) -> ProbeResponse {
+    ProbeResponse {
+        status: if healthy { 200 } else { failure_status },
         headers: Vec::new(),
     }
 }
 
-fn with_write_headers(mut answer: Answer, view: &HealthView) -> Answer {
+fn with_write_headers(mut response: ProbeResponse, view: &HealthView) -> ProbeResponse {
     let quorum = view
         .sets
         .iter()
@@ -313,24 +321,24 @@ fn with_write_headers(mut answer: Answer, view: &HealthView) -> Answer {
         .max()
         .unwrap_or(0);
     let healing: usize = view.sets.iter().map(|set| set.healing).sum();
-    answer
+    response
         .headers
         .push(("x-minio-write-quorum", quorum.to_string()));
-    answer.headers.push((
+    response.headers.push((
         "x-minio-storage-class-defaults",
         view.default_classes.to_string(),
     ));
     if let Some(blocker) = view.write_blocker() {
-        answer
+        response
             .headers
             .push(("x-sarsen-write-error", blocker.to_string()));
     }
     if healing > 0 {
-        answer
+        response
             .headers
             .push(("x-minio-healing-drives", healing.to_string()));
     }
-    answer
+    response
 }
 
 #[cfg(test)]
@@ -339,7 +347,7 @@ mod tests {
 
     fn set(data: u8, parity: u8, online: usize, local: usize) -> SetHealth {
         SetHealth {
-            at: (0, 0),
+            id: (0, 0),
             geometry: Geometry::new(data, parity).unwrap(),
             online,
             local,
@@ -356,7 +364,7 @@ mod tests {
         HealthView {
             phase,
             sets,
-            majority: Majority::Ample,
+            raft_margin: RaftMargin::Spare,
             may_be_partitioned: false,
             blocker: None,
             default_classes: true,
@@ -371,26 +379,26 @@ mod tests {
             Probe::Maintenance,
             Probe::Read,
         ]
-        .map(|probe| answer(probe, view).status)
+        .map(|probe| evaluate(probe, view).status)
     }
 
     #[test]
-    fn drives_do_not_suffice_where_nobody_can_grant_slots() {
-        let told = |living, others, all_held| {
+    fn write_probe_fails_when_leases_cannot_be_reassigned() {
+        let probe_statuses = |live, live_peers, all_leased| {
             let view = HealthView {
-                majority: Majority::of(7, living, others, all_held),
+                raft_margin: RaftMargin::classify(7, live, live_peers, all_leased),
                 ..view(Phase::Serving, vec![set(8, 4, 12, 1)])
             };
-            [Probe::Write, Probe::Maintenance].map(|probe| answer(probe, &view).status)
+            [Probe::Write, Probe::Maintenance].map(|probe| evaluate(probe, &view).status)
         };
-        assert_eq!(told(5, 4, false), [200, 200]);
-        assert_eq!(told(4, 3, false), [200, 412]);
-        assert_eq!(told(3, 3, true), [200, 412]);
-        assert_eq!(told(3, 3, false), [503, 412]);
+        assert_eq!(probe_statuses(5, 4, false), [200, 200]);
+        assert_eq!(probe_statuses(4, 3, false), [200, 412]);
+        assert_eq!(probe_statuses(3, 3, true), [200, 412]);
+        assert_eq!(probe_statuses(3, 3, false), [503, 412]);
     }
 
     #[test]
-    fn a_node_says_what_it_would_do() {
+    fn probe_status_follows_phase_and_online_drives() {
         let four = |online| vec![set(2, 2, online, online)];
         // live, ready, write, maintenance, read
         let table = [
@@ -441,20 +449,20 @@ mod tests {
     }
 
     #[test]
-    fn quorums_are_told_in_headers() {
+    fn reports_quorums_in_headers() {
         let mut degraded = set(12, 4, 12, 4);
         degraded.healing = 2;
         let view = view(Phase::Serving, vec![degraded]);
-        let headers = answer(Probe::Write, &view).headers;
+        let headers = evaluate(Probe::Write, &view).headers;
         assert!(headers.contains(&("x-minio-write-quorum", "9".to_owned())));
         assert!(headers.contains(&("x-minio-healing-drives", "2".to_owned())));
         assert!(headers.contains(&("x-minio-storage-class-defaults", "true".to_owned())));
-        let headers = answer(Probe::Read, &view).headers;
+        let headers = evaluate(Probe::Read, &view).headers;
         assert_eq!(headers, [("x-minio-read-quorum", "12".to_owned())]);
     }
 
     #[test]
-    fn only_the_known_paths_are_probes() {
+    fn parses_only_known_probe_paths() {
         let table = [
             ("/minio/health/live", None, Some(Probe::Live)),
             ("/minio/health/ready", Some("x"), Some(Probe::Ready)),
@@ -485,8 +493,8 @@ mod tests {
     }
 
     #[test]
-    fn drives_that_are_read_only_count_for_no_write() {
-        let of = |read_only, local_read_only| {
+    fn read_only_drives_do_not_count_toward_write_quorum() {
+        let with = |read_only, local_read_only| {
             let set = SetHealth {
                 read_only,
                 local_read_only,
@@ -494,14 +502,14 @@ mod tests {
             };
             statuses(&view(Phase::Serving, vec![set]))
         };
-        assert_eq!(of(1, 0), [200, 200, 200, 412, 200], "another node's");
-        assert_eq!(of(1, 1), [200, 200, 200, 200, 200], "this node's");
-        assert_eq!(of(2, 1), [200, 200, 503, 412, 200]);
+        assert_eq!(with(1, 0), [200, 200, 200, 412, 200], "another node's");
+        assert_eq!(with(1, 1), [200, 200, 200, 200, 200], "this node's");
+        assert_eq!(with(2, 1), [200, 200, 503, 412, 200]);
     }
 
     #[test]
-    fn no_node_is_spared_whose_shards_are_needed() {
-        let of = |online, healing, local_healing| {
+    fn maintenance_probe_fails_if_local_shards_are_needed() {
+        let with = |online, healing, local_healing| {
             let set = SetHealth {
                 healing,
                 local_healing,
@@ -509,18 +517,18 @@ mod tests {
             };
             statuses(&view(Phase::Serving, vec![set]))
         };
-        assert_eq!(of(16, 4, 0), [200, 200, 200, 412, 200], "another is new");
-        assert_eq!(of(16, 4, 4), [200, 200, 200, 200, 200], "this one is new");
-        assert_eq!(of(15, 0, 0), [200, 200, 200, 412, 200], "a drive is away");
-        assert_eq!(of(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
-        assert_eq!(of(12, 5, 0), [200, 503, 503, 412, 503], "too few votes");
+        assert_eq!(with(16, 4, 0), [200, 200, 200, 412, 200], "another is new");
+        assert_eq!(with(16, 4, 4), [200, 200, 200, 200, 200], "this one is new");
+        assert_eq!(with(15, 0, 0), [200, 200, 200, 412, 200], "a drive is away");
+        assert_eq!(with(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
+        assert_eq!(with(12, 5, 0), [200, 503, 503, 412, 503], "too few votes");
     }
 
     #[test]
     fn a_node_without_raft_quorum_is_ready_only_with_all_pools() {
         let is_ready = |online, may_be_partitioned| {
             let other = SetHealth {
-                at: (1, 0),
+                id: (1, 0),
                 ..set(2, 2, online, 0)
             };
             let view = HealthView {

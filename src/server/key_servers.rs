@@ -7,6 +7,6 @@ use crate::tls::client_config;
 
 /// Connects to none of them: a node starts while its key server is down.
 pub(crate) fn key_servers(config: &Config) -> Vec<Box<dyn KeyServer>> {
-    let client = |server: &ServerConfig| server.client(client_config(&server.authorities));
+    let client = |server: &ServerConfig| server.client(client_config(&server.ca_paths));
     config.keys.servers.iter().map(client).collect()
 }

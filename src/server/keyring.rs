@@ -4,74 +4,86 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kms::{BUILT_IN, BUILT_IN_KEY, Error, Generated, KeyServer, Keyring};
-use ledger::{Command, KeyMaterial, KeysChange, Ledger, ProposeError, Refusal};
+use cluster_state::{ClusterState, Command, CommandError, KeyMaterial, KeysChange, ProposeError};
+use crypto::KeyEncryptionKey;
+use kms::{BUILT_IN, BUILT_IN_KEY, Error, GeneratedKey, KeyServer, Keyring};
+use maintenance::{MaintenanceConfigWatch, Rewrapper};
 use rustix::process::{Resource, Rlimit, setrlimit};
-use seal::OuterKey;
 use store::Store;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
-use upkeep::{Paces, Rewrapper};
 
-use crate::begun::Begun;
-use crate::colleagues::Colleagues;
 use crate::config::Config;
-use crate::form::reinstate_key_versions;
+use crate::discovery::reinstate_key_versions;
 use crate::key_servers::key_servers;
-use crate::operator::Request;
+use crate::node_admin::NodeRequest;
+use crate::node_admin_client::NodeAdminClient;
+use crate::started_node::StartedNode;
 use crate::{cluster, tls};
 
 /// How long a re-wrap waits for a node to say which keys it has.
-const SETUP_WITHIN: Duration = Duration::from_secs(2);
+const KEY_SETUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// First byte of an envelope's reference to a random key version. The version's ID follows.
 const RANDOM_VERSION_TAG: u8 = 1;
 
 /// The keys of objects. A node must not write under them while a re-wrap takes others for granted, and so ends that first.
-pub(crate) async fn open_keyring(config: &Config, begun: &Begun) -> Arc<Keyring> {
-    let keyring = keyring(config, begun.store.deployment(), &begun.ledger);
-    if !begun.ledger.is_read_only() {
-        reinstate_key_versions(&begun.formed, &begun.ledger).await;
-        upkeep::fail_other_rewraps(&begun.ledger, &keyring, cluster::clock_ms).await;
+pub(crate) async fn open_keyring(config: &Config, started: &StartedNode) -> Arc<Keyring> {
+    let keyring = build_keyring(config, started.store.deployment(), &started.cluster_state);
+    if !started.cluster_state.is_read_only() {
+        reinstate_key_versions(&started.topology, &started.cluster_state).await;
+        maintenance::fail_mismatched_rewraps(&started.cluster_state, &keyring, cluster::clock_ms)
+            .await;
     }
     Arc::new(keyring)
 }
 
 /// Begins what watches the source of keys and does their jobs.
-pub(crate) fn keep_keys(
+pub(crate) fn spawn_key_tasks(
     (config, keyring): (&Config, &Arc<Keyring>),
-    (ledger, store, colleagues): (&Arc<Ledger>, &Arc<Store>, Option<Colleagues>),
-    paces: &Paces,
+    (cluster_state, store, admin_client): (
+        &Arc<ClusterState>,
+        &Arc<Store>,
+        Option<NodeAdminClient>,
+    ),
+    rate_limits: &MaintenanceConfigWatch,
     tasks: &mut JoinSet<()>,
 ) {
-    tasks.spawn(Arc::clone(keyring).watch());
+    tasks.spawn(Arc::clone(keyring).run_maintenance());
     let rewrapper = Rewrapper {
-        ledger: Arc::clone(ledger),
+        cluster_state: Arc::clone(cluster_state),
         store: Arc::clone(store),
         keyring: Arc::clone(keyring),
-        setup_of: Box::new(move |node| {
-            let (colleagues, node) = (colleagues.clone(), NodeId::new(node));
+        fetch_key_setup: Box::new(move |node| {
+            let (admin_client, node) = (admin_client.clone(), NodeId::new(node));
             Box::pin(async move {
-                let answer = colleagues?
-                    .ask_within(node, &Request::KeySetup, SETUP_WITHIN)
+                let response = admin_client?
+                    .call_with_timeout(node, &NodeRequest::KeySetup, KEY_SETUP_TIMEOUT)
                     .await;
-                String::from_utf8(answer.ok()?).ok()
+                String::from_utf8(response.ok()?).ok()
             })
         }),
-        paces: paces.clone(),
+        config_rx: rate_limits.clone(),
         clock_ms: cluster::clock_ms,
     };
     tasks.spawn(rewrapper.run());
-    let authorities = config.webhooks.authorities.clone();
-    let tls = move || tls::client_config(&authorities);
-    tasks.spawn(admin::tell_of_jobs(Arc::clone(ledger), tls));
+    let ca_certs = config.webhooks.ca_paths.clone();
+    let tls = move || tls::client_config(&ca_certs);
+    tasks.spawn(admin_api::notify_finished_jobs(
+        Arc::clone(cluster_state),
+        tls,
+    ));
 }
 
 /// All sources that are configured open what they made; one of them makes the keys of new objects.
-fn keyring(config: &Config, deployment: DeploymentId, ledger: &Arc<Ledger>) -> Keyring {
+fn build_keyring(
+    config: &Config,
+    deployment: DeploymentId,
+    cluster_state: &Arc<ClusterState>,
+) -> Keyring {
     let keys = &config.keys;
     let mut others = key_servers(config);
-    others.push(Box::new(keys.fixed()));
-    let mut active: Box<dyn KeyServer> = Box::new(BuiltIn(Arc::clone(ledger)));
+    others.push(Box::new(keys.static_source()));
+    let mut active: Box<dyn KeyServer> = Box::new(BuiltIn(Arc::clone(cluster_state)));
     if let Some(chosen) = others
         .iter_mut()
         .find(|source| source.kind() == keys.source)
@@ -82,7 +94,7 @@ fn keyring(config: &Config, deployment: DeploymentId, ledger: &Arc<Ledger>) -> K
 }
 
 /// Keeps keys and the bytes of objects out of core dumps.
-pub(crate) fn forbid_core_dumps() {
+pub(crate) fn disable_core_dumps() {
     let none = Rlimit {
         current: Some(0),
         maximum: Some(0),
@@ -99,7 +111,7 @@ pub(crate) fn forbid_core_dumps() {
 /// - A tag and an ID: a random version in the cluster state.
 /// - Eight bytes: a version that derives from the cluster secret. The default key starts with one,
 ///   and earlier builds created no others.
-struct BuiltIn(Arc<Ledger>);
+struct BuiltIn(Arc<ClusterState>);
 
 impl BuiltIn {
     /// Returns how envelopes name the newest version of a key.
@@ -114,7 +126,7 @@ impl BuiltIn {
         })
     }
 
-    async fn find_version(&self, name: &str, id: u64) -> Result<OuterKey, Error> {
+    async fn find_version(&self, name: &str, id: u64) -> Result<KeyEncryptionKey, Error> {
         let find = || self.0.view().keys.versions.get(id);
         if let Some(key) = find() {
             return Ok(key);
@@ -142,8 +154,8 @@ impl BuiltIn {
         let material = material.map_err(|error| Error::Unavailable(error.to_string()))?;
         let command = Command::Keys(change(name.to_owned(), material));
         self.0.propose(command).await.map_err(|error| match error {
-            ProposeError::Refused(Refusal::NameTaken) => Error::KeyExists(name.to_owned()),
-            ProposeError::Refused(_) => {
+            ProposeError::Rejected(CommandError::NameTaken) => Error::KeyExists(name.to_owned()),
+            ProposeError::Rejected(_) => {
                 Error::Unsupported("the built-in keyring has reached its limit of keys or versions")
             }
             ProposeError::Unavailable(_) => Error::Unavailable(error.to_string()),
@@ -170,20 +182,28 @@ impl KeyServer for BuiltIn {
         BUILT_IN_KEY
     }
 
-    async fn generate(&self, name: &str, context: &[u8]) -> Result<Generated, Error> {
+    async fn generate(&self, name: &str, context: &[u8]) -> Result<GeneratedKey, Error> {
         let wrapped = self.newest(name)?;
         let key = self.decrypt(name, &wrapped, context).await?;
-        Ok(Generated { key, wrapped })
+        Ok(GeneratedKey { key, wrapped })
     }
 
-    async fn decrypt(&self, name: &str, wrapped: &[u8], context: &[u8]) -> Result<OuterKey, Error> {
+    async fn decrypt(
+        &self,
+        name: &str,
+        wrapped: &[u8],
+        context: &[u8],
+    ) -> Result<KeyEncryptionKey, Error> {
         let key = match wrapped.split_last_chunk() {
             Some(([RANDOM_VERSION_TAG], id)) => {
                 self.find_version(name, u64::from_le_bytes(*id)).await?
             }
-            _ => OuterKey::new(*self.0.keyring_root()),
+            _ => KeyEncryptionKey::new(*self.0.keyring_root()),
         };
-        Ok(key.child(name.as_bytes()).child(wrapped).child(context))
+        Ok(key
+            .derive_child(name.as_bytes())
+            .derive_child(wrapped)
+            .derive_child(context))
     }
 
     async fn create(&self, name: &str) -> Result<(), Error> {

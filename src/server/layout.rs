@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use drive::Note;
+use drive::BootstrapFile;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use types::NodeId;
@@ -15,7 +15,7 @@ use types::NodeId;
 use crate::config::{Config, NodeAddress, Pool};
 
 /// How a note begins. Its check follows, and then the other members of the text.
-const NOTE_HEAD: &str = "{\"check\":\"";
+const FILE_PREFIX: &str = "{\"check\":\"";
 
 /// The numbers that were given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,57 +23,59 @@ pub(crate) struct Layout {
     /// Of which deployment.
     pub(crate) deployment: String,
     /// How often it was changed: the newest note counts.
-    pub(crate) changes: u64,
+    #[serde(rename = "changes")]
+    pub(crate) revision: u64,
     /// Where each node is, or was.
     nodes: BTreeMap<u64, String>,
-    pools: BTreeMap<u16, Lot>,
+    pools: BTreeMap<u16, PoolEntry>,
 }
 
 /// A pool as it was named.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Lot {
+struct PoolEntry {
     /// Its nodes, in the order in which its drives name them.
     nodes: Vec<u64>,
     /// A mark of its drives: which of these nodes has which directory, set by set.
     drives: String,
     /// Whether it was emptied, and is named no more.
-    left: bool,
+    #[serde(rename = "left")]
+    removed: bool,
 }
 
 /// A pool as it is named now, beside one that was.
-struct Likeness {
+struct Similarity {
     same_drives: bool,
     /// Nodes that have the address that they had.
     same_nodes: usize,
     nodes: usize,
-    left: bool,
+    removed: bool,
 }
 
 /// By what a pool is recognized, the surest first: as it was, with some nodes at other addresses, or with other
 /// directories on the same nodes.
-const SIGNS: [fn(&Likeness) -> bool; 3] = [
-    |like| like.same_drives && like.same_nodes == like.nodes,
-    |like| like.same_drives && like.same_nodes > 0 && !like.left,
-    |like| like.same_nodes == like.nodes && !like.left,
+const MATCH_RULES: [fn(&Similarity) -> bool; 3] = [
+    |candidate| candidate.same_drives && candidate.same_nodes == candidate.nodes,
+    |candidate| candidate.same_drives && candidate.same_nodes > 0 && !candidate.removed,
+    |candidate| candidate.same_nodes == candidate.nodes && !candidate.removed,
 ];
 
 impl Layout {
     /// What the drives of node `me` say, if anything. A drive of another deployment may be among them. Blocks as long as a
     /// disk does.
-    pub(crate) fn noted(config: &Config, me: NodeId) -> Self {
+    pub(crate) fn load(config: &Config, node_id: NodeId) -> Self {
         let drives = config
             .pools
             .iter()
             .flat_map(|pool| pool.sets.iter().flatten());
-        let own = drives.filter(|drive| drive.node == me);
-        let notes = own.filter_map(|drive| Note::Layout.read(&drive.path).ok()?);
-        let read: Vec<Self> = notes.filter_map(|note| from_note(&note)).collect();
-        let alike = |layout: &Self| {
+        let local = drives.filter(|drive| drive.node == node_id);
+        let files = local.filter_map(|drive| BootstrapFile::Layout.read(&drive.path).ok()?);
+        let layouts: Vec<Self> = files.filter_map(|file| decode_layout_file(&file)).collect();
+        let copies = |layout: &Self| {
             let same = |other: &&Self| other.deployment == layout.deployment;
-            read.iter().filter(same).count()
+            layouts.iter().filter(same).count()
         };
-        let newest = read.iter();
-        let newest = newest.max_by_key(|layout| (alike(layout), layout.changes));
+        let newest = layouts.iter();
+        let newest = newest.max_by_key(|layout| (copies(layout), layout.revision));
         newest.cloned().unwrap_or_default()
     }
 
@@ -81,19 +83,19 @@ impl Layout {
         serde_json::from_str(text).ok()
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 
     /// The same drives, with the numbers that their nodes and pools have. Those that have none yet get the next ones.
-    pub(crate) fn number(&self, config: &Config) -> Config {
-        let known = self.recognize(config);
+    pub(crate) fn renumber(&self, config: &Config) -> Config {
+        let known = self.match_pools(config);
         let mut numbers: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut pools = config.pools.clone();
         let mut next = self.pools.keys().last().map_or(0, |last| last + 1)..;
         for (pool, known) in pools.iter_mut().zip(known) {
-            let lot = known.and_then(|known| self.pools.get(&known));
-            let nodes = lot.into_iter().flat_map(|lot| &lot.nodes);
+            let entry = known.and_then(|known| self.pools.get(&known));
+            let nodes = entry.into_iter().flat_map(|entry| &entry.nodes);
             for (node, number) in nodes_of(pool).into_iter().zip(nodes) {
                 numbers.entry(node).or_insert(*number);
             }
@@ -106,9 +108,9 @@ impl Layout {
             }
             let mut known = self.nodes.iter();
             let known = known.find(|(_, known)| **known == address.to_string());
-            let given: BTreeSet<u64> = numbers.values().copied().collect();
+            let assigned: BTreeSet<u64> = numbers.values().copied().collect();
             let known = known.map(|(number, _)| *number);
-            let known = known.filter(|known| !given.contains(known));
+            let known = known.filter(|known| !assigned.contains(known));
             if let Some(number) = known.or_else(|| next.next()) {
                 numbers.insert(*node, number);
             }
@@ -131,81 +133,89 @@ impl Layout {
     }
 
     /// The pools, by the numbers that this gave them, of which it says that they have not begun. Of none, if nothing was noted.
-    pub(crate) fn unbegun(&self, config: &Config) -> BTreeSet<u16> {
+    pub(crate) fn pending_pools(&self, config: &Config) -> BTreeSet<u16> {
         let pools = config.pools.iter().map(|pool| pool.number);
-        let is_new = |pool: &u16| self.pools.get(pool).is_none_or(|lot| lot.left);
+        let is_new = |pool: &u16| self.pools.get(pool).is_none_or(|entry| entry.removed);
         pools
-            .filter(|pool| self.changes > 0 && is_new(pool))
+            .filter(|pool| self.revision > 0 && is_new(pool))
             .collect()
     }
 
     /// The number of each pool that is known.
-    fn recognize(&self, config: &Config) -> Vec<Option<u16>> {
+    fn match_pools(&self, config: &Config) -> Vec<Option<u16>> {
         let mut found: Vec<Option<u16>> = vec![None; config.pools.len()];
-        for is_it in SIGNS {
-            for (at, pool) in config.pools.iter().enumerate() {
+        for rule in MATCH_RULES {
+            for (index, pool) in config.pools.iter().enumerate() {
                 let taken = |number: &u16| found.contains(&Some(*number));
                 let mut free = self.pools.iter().filter(|(number, _)| !taken(number));
-                let like = free.find(|(_, lot)| is_it(&self.compare(lot, pool, &config.nodes)));
-                let like = like.map(|(number, _)| *number);
-                if let Some(found) = found.get_mut(at).filter(|found| found.is_none()) {
-                    *found = like;
+                let candidate =
+                    free.find(|(_, entry)| rule(&self.compare(entry, pool, &config.nodes)));
+                let candidate = candidate.map(|(number, _)| *number);
+                if let Some(found) = found.get_mut(index).filter(|found| found.is_none()) {
+                    *found = candidate;
                 }
             }
         }
-        let stays = self.pools.iter().filter(|(_, lot)| !lot.left);
-        let is_found = |(number, _): (&u16, &Lot)| found.contains(&Some(*number));
-        if !stays.clone().any(is_found) && stays.clone().count() == found.len() {
+        let active = self.pools.iter().filter(|(_, entry)| !entry.removed);
+        let is_found = |(number, _): (&u16, &PoolEntry)| found.contains(&Some(*number));
+        if !active.clone().any(is_found) && active.clone().count() == found.len() {
             // All nodes moved to other addresses, be it to those of nodes that have left.
-            found = stays.map(|(number, _)| Some(*number)).collect();
+            found = active.map(|(number, _)| Some(*number)).collect();
         }
         found
     }
 
-    fn compare(&self, lot: &Lot, pool: &Pool, nodes: &BTreeMap<NodeId, NodeAddress>) -> Likeness {
-        let named = nodes_of(pool);
-        let pairs = named.iter().zip(&lot.nodes);
+    fn compare(
+        &self,
+        entry: &PoolEntry,
+        pool: &Pool,
+        nodes: &BTreeMap<NodeId, NodeAddress>,
+    ) -> Similarity {
+        let configured = nodes_of(pool);
+        let pairs = configured.iter().zip(&entry.nodes);
         let is_same = |(node, known): &(&NodeId, &u64)| {
-            let (now, then) = (nodes.get(node), self.nodes.get(known));
-            now.map(ToString::to_string).as_ref() == then
+            let (current, previous) = (nodes.get(node), self.nodes.get(known));
+            current.map(ToString::to_string).as_ref() == previous
         };
-        let alike = named.len() == lot.nodes.len();
-        Likeness {
-            same_drives: alike && mark(pool) == lot.drives,
-            same_nodes: if alike {
+        let same_size = configured.len() == entry.nodes.len();
+        Similarity {
+            same_drives: same_size && fingerprint(pool) == entry.drives,
+            same_nodes: if same_size {
                 pairs.filter(is_same).count()
             } else {
                 0
             },
-            nodes: named.len(),
-            left: lot.left,
+            nodes: configured.len(),
+            removed: entry.removed,
         }
     }
 
     /// This, with what is named now. Only pools that have begun count: another list may name others yet. What is not
     /// named has left.
-    pub(crate) fn with(&self, config: &Config, has_begun: impl Fn(u16) -> bool) -> Self {
+    pub(crate) fn updated(&self, config: &Config, is_active: impl Fn(u16) -> bool) -> Self {
         let mut next = self.clone();
-        next.pools.values_mut().for_each(|lot| lot.left = true);
-        for pool in config.pools.iter().filter(|pool| has_begun(pool.number)) {
+        next.pools
+            .values_mut()
+            .for_each(|entry| entry.removed = true);
+        for pool in config.pools.iter().filter(|pool| is_active(pool.number)) {
             let nodes = nodes_of(pool);
             for node in &nodes {
                 let address = config.nodes.get(node).map(ToString::to_string);
                 next.nodes
                     .insert(node.as_u64(), address.unwrap_or_default());
             }
-            let lot = Lot {
+            let entry = PoolEntry {
                 nodes: nodes.iter().map(|node| node.as_u64()).collect(),
-                drives: mark(pool),
-                left: false,
+                drives: fingerprint(pool),
+                removed: false,
             };
-            next.pools.insert(pool.number, lot);
+            next.pools.insert(pool.number, entry);
         }
         next
     }
 
     /// The nodes that are not named any more.
-    pub(crate) fn left(&self, config: &Config) -> BTreeSet<u64> {
+    pub(crate) fn removed_nodes(&self, config: &Config) -> BTreeSet<u64> {
         let known = self.nodes.keys().copied();
         known
             .filter(|node| !config.nodes.contains_key(&NodeId::new(*node)))
@@ -222,7 +232,7 @@ fn nodes_of(pool: &Pool) -> Vec<NodeId> {
 }
 
 /// Tells the drives of a pool from others, wherever its nodes are.
-fn mark(pool: &Pool) -> String {
+fn fingerprint(pool: &Pool) -> String {
     let nodes: BTreeMap<NodeId, usize> = nodes_of(pool).into_iter().zip(0..).collect();
     let mut hasher = Sha256::new();
     for set in &pool.sets {
@@ -232,11 +242,11 @@ fn mark(pool: &Pool) -> String {
         }
         hasher.update("\n");
     }
-    short(hasher)
+    short_hex(hasher)
 }
 
 /// The head of a hash.
-pub(crate) fn short(hasher: Sha256) -> String {
+pub(crate) fn short_hex(hasher: Sha256) -> String {
     let hash = hasher.finalize();
     hash.iter().take(8).fold(String::new(), |mut text, byte| {
         // A string takes whatever is written.
@@ -246,22 +256,22 @@ pub(crate) fn short(hasher: Sha256) -> String {
 }
 
 /// The text of a layout as a drive keeps it: with one more member, by which damage shows.
-pub(crate) fn to_note(text: &str) -> Vec<u8> {
+pub(crate) fn encode_layout_file(text: &str) -> Vec<u8> {
     let members = text.strip_prefix('{').unwrap_or(text);
-    let check = short(Sha256::new_with_prefix(members));
-    format!("{NOTE_HEAD}{check}\",{members}").into_bytes()
+    let check = short_hex(Sha256::new_with_prefix(members));
+    format!("{FILE_PREFIX}{check}\",{members}").into_bytes()
 }
 
 /// What a note says, unless it is damaged. Older ones have no check.
-fn from_note(note: &[u8]) -> Option<Layout> {
-    let note = str::from_utf8(note).ok()?;
-    if let Some(checked) = note.strip_prefix(NOTE_HEAD) {
+fn decode_layout_file(file: &[u8]) -> Option<Layout> {
+    let file = str::from_utf8(file).ok()?;
+    if let Some(checked) = file.strip_prefix(FILE_PREFIX) {
         let (_, members) = checked.split_once("\",")?;
-        if to_note(members) != note.as_bytes() {
+        if encode_layout_file(members) != file.as_bytes() {
             return None;
         }
     }
-    Layout::parse(note)
+    Layout::parse(file)
 }
 
 #[cfg(test)]
@@ -278,7 +288,7 @@ mod tests {
     }
 
     /// The pools as `number:nodes`, and the nodes as `number=host`.
-    fn told(config: &Config) -> String {
+    fn describe(config: &Config) -> String {
         let pool = |pool: &Pool| {
             let nodes: Vec<String> = nodes_of(pool).iter().map(ToString::to_string).collect();
             format!("{}:{}", pool.number, nodes.join(","))
@@ -290,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_and_pools_keep_their_numbers_whatever_comes_and_goes() {
+    fn numbers_are_stable_when_pools_are_added_and_removed() {
         // (drives, their numbers, whether all nodes were told so)
         let table = [
             ("http://{a...b}/d", "0:1,2 1=a 2=b", true),
@@ -323,61 +333,66 @@ mod tests {
         ];
         let mut layout = Layout::default();
         for (drives, expected, agreed) in table {
-            let numbered = layout.number(&config(drives));
-            assert_eq!(told(&numbered), expected, "{drives}");
+            let numbered = layout.renumber(&config(drives));
+            assert_eq!(describe(&numbered), expected, "{drives}");
             if agreed {
-                layout = layout.with(&numbered, |_| true);
+                layout = layout.updated(&numbered, |_| true);
             }
         }
     }
 
     /// Fails if one foreign drive gives a node other numbers.
     #[test]
-    fn the_newest_note_counts_of_the_deployment_that_most_drives_belong_to() {
-        let home = tempfile::tempdir().unwrap();
-        let notes = [("own", 1), ("own", 2), ("foreign", 9)];
-        for (drive, (deployment, changes)) in (1..).zip(notes) {
-            let note = Layout {
+    fn loads_newest_layout_of_most_common_deployment() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = [("own", 1), ("own", 2), ("foreign", 9)];
+        for (drive, (deployment, revision)) in (1..).zip(files) {
+            let file = Layout {
                 deployment: deployment.to_owned(),
-                changes,
+                revision,
                 ..Layout::default()
             };
-            let path = home.path().join(format!("{drive}"));
-            Note::Layout.write(&path, &to_note(&note.text())).unwrap();
+            let path = dir.path().join(format!("{drive}"));
+            BootstrapFile::Layout
+                .write(&path, &encode_layout_file(&file.to_json()))
+                .unwrap();
         }
-        let config = config(&format!("{}/{{1...4}}", home.path().display()));
-        let noted = Layout::noted(&config, NodeId::new(1));
-        assert_eq!((noted.deployment.as_str(), noted.changes), ("own", 2));
+        let config = config(&format!("{}/{{1...4}}", dir.path().display()));
+        let loaded = Layout::load(&config, NodeId::new(1));
+        assert_eq!((loaded.deployment.as_str(), loaded.revision), ("own", 2));
     }
 
     #[test]
-    fn a_note_with_a_flipped_bit_says_the_same_or_nothing() {
+    fn bit_flip_never_yields_a_different_layout() {
         let layout = Layout::default();
-        let layout = layout.with(&layout.number(&config("http://{a...d}/d")), |_| true);
-        let note = to_note(&layout.text());
-        assert_eq!(from_note(&note).as_ref(), Some(&layout));
-        assert_eq!(from_note(layout.text().as_bytes()).as_ref(), Some(&layout));
-        for bit in 0..8 * note.len() {
-            let mut flipped = note.clone();
+        let layout = layout.updated(&layout.renumber(&config("http://{a...d}/d")), |_| true);
+        let file = encode_layout_file(&layout.to_json());
+        assert_eq!(decode_layout_file(&file).as_ref(), Some(&layout));
+        assert_eq!(
+            decode_layout_file(layout.to_json().as_bytes()).as_ref(),
+            Some(&layout)
+        );
+        for bit in 0..8 * file.len() {
+            let mut flipped = file.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(from_note(&flipped).is_none_or(|read| read == layout));
+            assert!(decode_layout_file(&flipped).is_none_or(|read| read == layout));
         }
     }
 
     #[test]
-    fn nodes_may_take_the_addresses_of_those_that_have_left() {
+    fn nodes_can_reuse_addresses_of_removed_nodes() {
         let (old, new) = ("http://{a...b}/d", "http://{c...d}/d");
         let mut layout = Layout::default();
         for drives in [old, &format!("{old} {new}"), new] {
-            layout = layout.with(&layout.number(&config(drives)), |_| true);
+            layout = layout.updated(&layout.renumber(&config(drives)), |_| true);
         }
-        assert_eq!(told(&layout.number(&config(old))), "1:3,4 3=a 4=b");
+        assert_eq!(describe(&layout.renumber(&config(old))), "1:3,4 3=a 4=b");
     }
 
     #[test]
-    fn nodes_and_drives_may_move() {
+    fn recognizes_pool_after_address_or_path_change() {
         let layout = Layout::default();
-        let layout = layout.with(&layout.number(&config("http://{a...d}/d")), |_| true);
+        let layout = layout.updated(&layout.renumber(&config("http://{a...d}/d")), |_| true);
         let table = [
             (
                 "http://a/d http://x/d http://c/d http://y/d",
@@ -391,7 +406,11 @@ mod tests {
             ("http://w/o http://x/o", "0:1,2 1=w 2=x"),
         ];
         for (drives, expected) in table {
-            assert_eq!(told(&layout.number(&config(drives))), expected, "{drives}");
+            assert_eq!(
+                describe(&layout.renumber(&config(drives))),
+                expected,
+                "{drives}"
+            );
         }
     }
 }

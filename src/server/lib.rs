@@ -3,88 +3,89 @@
 //! The only room that knows all others, and the only one that reads flags and variables, but for
 //! the client's. It must not know what an object is: what a request means is for the doors.
 
-mod administration;
+mod admin_backend;
+mod admin_router;
 mod admission;
-mod anew;
-mod around;
-mod assemble;
+mod allocator;
 mod audit;
 mod banner;
-mod begun;
+#[cfg(test)]
+mod bit_flip_tests;
+mod broadcast;
+mod bucket_usage;
+mod client_load;
 mod cluster;
-mod colleagues;
 mod commands;
 mod config;
 mod cors;
 mod data_loss;
 mod degraded;
-mod demand;
-mod ears;
+mod discovery;
+mod drive_handle;
 mod fault_tolerance;
 #[cfg(test)]
-mod flips;
-mod follow;
-mod form;
-mod front;
+mod fixture;
+mod fs_check;
+mod heal_jobs;
 mod health;
-mod homes;
-mod intent;
-mod inventory;
-mod journal;
+mod host;
+mod initial_buckets;
 mod key_servers;
 mod keyring;
 mod layout;
 mod listen;
-mod machine;
-mod memory;
+mod local_node;
+mod log_buffer;
+mod maintenance_context;
 mod metrics;
+mod node_admin;
+mod node_admin_client;
 mod node_ca;
-mod offline;
-mod opening;
-mod operator;
+mod offline_drive;
 mod outbox;
-mod overview;
 mod pool_admin;
-mod premade;
 mod profile;
 mod proxies;
+mod reattach;
+mod rebalance;
 mod rebuild;
-mod reseat;
-mod restart;
-#[cfg(test)]
-mod rig;
+mod recovery;
+mod reloadable;
+mod request_log;
+mod rolling_restart;
 mod root_credential;
 mod root_key;
+mod router;
 mod s3_service;
-mod seat;
 mod shutdown;
-mod speed;
+mod speedtest;
+mod started_node;
+mod startup;
+mod startup_gate;
+mod state_init;
 mod status_log;
-mod steps;
-mod stored;
+mod storage_trace;
+mod store_setup;
+mod streaming;
 mod telemetry;
-mod terrain;
-mod this_node;
 mod tls;
-mod tuned;
-mod ward;
-mod witness;
 
-pub use anew::AnewError;
-pub use assemble::Error as StartError;
+pub use allocator::ZeroizingAllocator;
 pub use cluster::ClusterError;
 pub use commands::{CommandError, run};
 pub use config::{
-    Acme, Address, Banner, CertificateFiles, Certs, Command, Config, Contact, Credential, Endpoint,
-    Environment, Error as ConfigError, Guests, Limits, LogFormat, LossConsent, MetricsAccess,
-    NodeAddress, ObjectKeys, Origins, Output, Pool, PoolOrder, ProcessEnvironment, Recovery,
-    Scheme, Secret, SecretBytes, Tls, Told, Trust, Webhook, Webhooks, read, whoami,
+    AcmeConfig, Address, Banner, CertificateFiles, CertsCommand, Command, Config, CorsOrigins,
+    Credential, Endpoint, Environment, Error as ConfigError, IdentityConfig, KmsConfig, Limits,
+    LogFormat, LossConsent, MetricsAccess, NodeAddress, Output, Pool, PoolAction,
+    ProcessEnvironment, RecoveryMode, RemoteNode, Scheme, Secret, SecretBytes, StartupEnv, Tls,
+    TrustConfig, Webhook, Webhooks, find_local_node, read,
 };
-pub use form::{FormError, MissingKey, SecretError};
-pub use intent::IntentError;
+pub use discovery::{DiscoveryError, MissingKey, SecretError};
 pub use listen::BindError;
-pub use memory::Wiping;
-pub use operator::AskError;
-pub use proxies::Proxies;
+pub use node_admin::NodeAdminError;
+pub use proxies::TrustedProxies;
+pub use recovery::RecoverError;
+pub use startup::Error as StartError;
+pub use state_init::StateInitError;
 pub use telemetry::Error as TelemetryError;
 pub use tls::Error as TlsError;

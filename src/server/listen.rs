@@ -3,9 +3,9 @@
 //! What a request means is the service's matter. Here are the bounds of a connection: how many
 //! there are, how slow a client may be, how large a head is, and how the port closes.
 
-mod flight;
-mod hello;
-mod pace;
+mod handshake;
+mod request;
+mod timeouts;
 
 use std::error::Error as StdError;
 use std::future::Future;
@@ -16,8 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::Admission;
-use admin::ClientCertificate;
+use admin_api::ClientCertificate;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Request, Response};
@@ -26,6 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use iam::Admission;
 use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -36,14 +36,14 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::admission::Connection;
 use crate::config::{Address, Limits};
-use crate::machine::descriptors_max;
+use crate::host::descriptors_max;
 use crate::metrics::Metrics;
-use crate::witness::VerifiedClient;
-use flight::{Flight, respond};
-use hello::Visitor;
-use pace::{Activity, Paced, Patience};
+use crate::request_log::VerifiedClient;
+use handshake::ConnectionKind;
+use request::{InFlightGuard, respond};
+use timeouts::{Activity, TimeoutStream, Timeouts};
 
-pub(crate) use hello::{Entrance, Serving};
+pub(crate) use handshake::{AlpnHandler, ConnectionFuture};
 
 /// Connections open at once, if the process may open twice as many files: drives need some, too.
 /// At the limit, a new connection evicts an existing one.
@@ -54,15 +54,15 @@ const LISTEN_BACKLOG: u32 = 4096;
 /// How long to wait for an evicted connection to release its file descriptor.
 const EVICTION_PAUSE: Duration = Duration::from_millis(1);
 /// How long a connection may stay idle that came when most places were taken.
-const IDLE_MAX_CROWDED: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(5);
 /// The longest head of a request. Presigned URLs with long keys and full user metadata fit often.
-const HEAD_LEN_MAX: usize = 64 * 1024;
+const HEADER_LEN_MAX: usize = 64 * 1024;
 /// What a connection may buffer: bounds memory, and the size of one read of a body.
 const BUFFER_LEN_MAX: usize = 256 * 1024;
 /// How long to leave a port alone that cannot accept, for want of file descriptors mostly.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take nothing of an answer that is ready for it.
-const STALL_MAX: Duration = Duration::from_secs(300);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The error of a body that breaks off.
 pub(crate) type BodyError = Box<dyn StdError + Send + Sync>;
@@ -109,25 +109,25 @@ pub struct BindError {
 
 /// Opens the port on every address that the configuration means.
 pub(crate) async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindError> {
-    let wrong = |reason| BindError {
+    let bind_error = |reason| BindError {
         host: address.host.clone(),
         port: address.port,
         reason,
     };
     if address.host.is_empty() {
-        return bind_everywhere(address.port)
+        return bind_all_interfaces(address.port)
             .map(|listener| vec![listener])
-            .map_err(wrong);
+            .map_err(bind_error);
     }
     let found = lookup_host((address.host.as_str(), address.port))
         .await
-        .map_err(wrong)?;
+        .map_err(bind_error)?;
     let mut listeners = Vec::new();
-    let mut refused = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for target in found {
         match listen_on(target) {
             Ok(listener) => listeners.push(listener),
-            Err(error) => refused = error,
+            Err(error) => last_error = error,
         }
         // A port that the system chooses would be another one on the next address.
         if address.port == 0 && !listeners.is_empty() {
@@ -135,14 +135,14 @@ pub(crate) async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindErro
         }
     }
     if listeners.is_empty() {
-        Err(wrong(refused))
+        Err(bind_error(last_error))
     } else {
         Ok(listeners)
     }
 }
 
 /// A socket for both families, or for IPv4 where there is no other.
-fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
+fn bind_all_interfaces(port: u16) -> io::Result<TcpListener> {
     match listen_on((Ipv6Addr::UNSPECIFIED, port).into()) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),
         Err(_) => listen_on((Ipv4Addr::UNSPECIFIED, port).into()),
@@ -161,23 +161,23 @@ fn listen_on(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// A service behind a port.
-pub(crate) struct Door<S> {
+pub(crate) struct HttpServer<S> {
     service: Arc<S>,
     tls: Option<TlsAcceptor>,
-    entrances: Vec<Arc<dyn Entrance>>,
+    alpn_handlers: Vec<Arc<dyn AlpnHandler>>,
     metrics: Arc<Metrics>,
-    patience: Patience,
-    drain_wait: Duration,
+    timeouts: Timeouts,
+    shutdown_timeout: Duration,
     connections: Arc<Semaphore>,
     connections_max: u32,
 }
 
-impl<S> Clone for Door<S> {
+impl<S> Clone for HttpServer<S> {
     fn clone(&self) -> Self {
         Self {
             service: Arc::clone(&self.service),
             tls: self.tls.clone(),
-            entrances: self.entrances.clone(),
+            alpn_handlers: self.alpn_handlers.clone(),
             metrics: Arc::clone(&self.metrics),
             connections: Arc::clone(&self.connections),
             ..*self
@@ -185,13 +185,13 @@ impl<S> Clone for Door<S> {
     }
 }
 
-impl<S: Service> Door<S> {
+impl<S: Service> HttpServer<S> {
     /// A door that lets clients in to `service`, over TLS if there is an acceptor, and others where
     /// their entrances are.
     pub(crate) fn new(
         service: S,
         tls: Option<TlsAcceptor>,
-        entrances: Vec<Arc<dyn Entrance>>,
+        alpn_handlers: Vec<Arc<dyn AlpnHandler>>,
         metrics: Arc<Metrics>,
         limits: &Limits,
     ) -> Self {
@@ -204,14 +204,14 @@ impl<S: Service> Door<S> {
         Self {
             service: Arc::new(service),
             tls,
-            entrances,
+            alpn_handlers,
             metrics,
-            patience: Patience {
-                head: limits.head_wait,
-                idle: limits.idle_wait,
-                stall: STALL_MAX,
+            timeouts: Timeouts {
+                header: limits.header_timeout,
+                idle: limits.idle_timeout,
+                stall: STALL_TIMEOUT,
             },
-            drain_wait: limits.drain_wait,
+            shutdown_timeout: limits.shutdown_timeout,
             connections: Arc::new(Semaphore::new(connections_max as usize)),
             connections_max,
         }
@@ -232,7 +232,7 @@ impl<S: Service> Door<S> {
         accepting.join_all().await;
         // Each connection holds a permit: all of them are back when the last one is closed.
         let drained = timeout(
-            self.drain_wait,
+            self.shutdown_timeout,
             self.connections.acquire_many(self.connections_max),
         )
         .await;
@@ -246,7 +246,7 @@ impl<S: Service> Door<S> {
             let next = async {
                 let accepted = listener.accept().await?;
                 loop {
-                    admission.make_room().await;
+                    admission.evict_until_below_limit().await;
                     // At the limit, this waits until an evicted connection has closed. It times
                     // out if another listener has taken that connection's place.
                     let permit = Arc::clone(&self.connections).acquire_owned();
@@ -262,17 +262,17 @@ impl<S: Service> Door<S> {
             };
             match accepted {
                 Ok(((stream, address), permit)) => {
-                    let door = self.clone();
+                    let server = self.clone();
                     let stop = stop.clone();
                     let tracked = Connection::open(admission, address.ip());
                     tokio::spawn(async move {
-                        let metrics = Arc::clone(&door.metrics);
-                        let connection = door.connection(stream, address, &tracked, stop);
+                        let metrics = Arc::clone(&server.metrics);
+                        let connection = server.serve_connection(stream, address, &tracked, stop);
                         tokio::select! {
                             biased;
-                            ended = AssertUnwindSafe(connection).catch_unwind() => {
-                                if ended.is_err() {
-                                    metrics.panicked();
+                            result = AssertUnwindSafe(connection).catch_unwind() => {
+                                if result.is_err() {
+                                    metrics.record_panic();
                                     tracing::error!(%address, "a connection ended in a panic");
                                 }
                             }
@@ -297,7 +297,7 @@ impl<S: Service> Door<S> {
         }
     }
 
-    async fn connection(
+    async fn serve_connection(
         self,
         stream: TcpStream,
         address: SocketAddr,
@@ -308,28 +308,29 @@ impl<S: Service> Door<S> {
             tracing::debug!(%address, %error, "a connection closed before its first byte");
             return;
         }
-        let met = hello::meet(stream, self.tls.as_ref(), &self.entrances, tracked);
+        let negotiated =
+            handshake::negotiate(stream, self.tls.as_ref(), &self.alpn_handlers, tracked);
         let caller = |scheme| Caller { address, scheme };
-        match timeout(self.patience.head, met).await {
-            Ok(Ok(Visitor::Plain(stream))) => {
-                self.http(stream, caller(Scheme::Http), None, tracked, stop)
+        match timeout(self.timeouts.header, negotiated).await {
+            Ok(Ok(ConnectionKind::Http(stream))) => {
+                self.serve_http(stream, caller(Scheme::Http), None, tracked, stop)
                     .await;
             }
-            Ok(Ok(Visitor::Secure(stream))) => {
-                let shown = stream.get_ref().1.peer_certificates();
-                let shown = shown.and_then(|chain| chain.first()).cloned();
-                let shown = shown.map(|own| ClientCertificate(Arc::new(own)));
-                self.http(stream, caller(Scheme::Https), shown, tracked, stop)
+            Ok(Ok(ConnectionKind::Https(stream))) => {
+                let client_cert = stream.get_ref().1.peer_certificates();
+                let client_cert = client_cert.and_then(|chain| chain.first()).cloned();
+                let client_cert = client_cert.map(|leaf| ClientCertificate(Arc::new(leaf)));
+                self.serve_http(stream, caller(Scheme::Https), client_cert, tracked, stop)
                     .await;
             }
             // Not counted among the connections: a server that stops does not wait for other nodes, and
             // strangers cannot take their places.
-            Ok(Ok(Visitor::Node(serving))) => drop(tokio::spawn(serving)),
-            Ok(Ok(Visitor::Stranger(mut serving))) => {
+            Ok(Ok(ConnectionKind::Node(future))) => drop(tokio::spawn(future)),
+            Ok(Ok(ConnectionKind::UnverifiedPeer(mut future))) => {
                 tokio::select! {
-                    () = &mut serving => {}
+                    () = &mut future => {}
                     // It may finish while the server drains, but does not delay the shutdown.
-                    () = stopped(&mut stop) => drop(tokio::spawn(serving)),
+                    () = stopped(&mut stop) => drop(tokio::spawn(future)),
                 }
             }
             Ok(Err(error)) => tracing::debug!(%address, %error, "no TLS handshake"),
@@ -338,19 +339,19 @@ impl<S: Service> Door<S> {
     }
 
     /// Patience is shorter once few places are left: clients that keep them for nothing would shut others out.
-    fn patience(&self) -> Patience {
-        let mut patience = self.patience;
+    fn current_timeouts(&self) -> Timeouts {
+        let mut timeouts = self.timeouts;
         if self.connections.available_permits() < self.connections_max as usize / 4 {
-            patience.idle = patience.idle.min(IDLE_MAX_CROWDED);
+            timeouts.idle = timeouts.idle.min(IDLE_TIMEOUT_UNDER_LOAD);
         }
-        patience
+        timeouts
     }
 
-    async fn http<T>(
+    async fn serve_http<T>(
         self,
         stream: T,
         caller: Caller,
-        shown: Option<ClientCertificate>,
+        client_cert: Option<ClientCertificate>,
         tracked: &Arc<Connection>,
         mut stop: watch::Receiver<bool>,
     ) where
@@ -358,34 +359,39 @@ impl<S: Service> Door<S> {
     {
         let activity = Arc::new(Activity::new(Arc::clone(tracked)));
         let metrics = Arc::clone(&self.metrics);
-        let stream = Paced::new(stream, Arc::clone(&activity), metrics, self.patience());
+        let stream = TimeoutStream::new(
+            stream,
+            Arc::clone(&activity),
+            metrics,
+            self.current_timeouts(),
+        );
         let verified = VerifiedClient::default();
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(verified.clone());
-            if let Some(shown) = &shown {
-                request.extensions_mut().insert(shown.clone());
+            if let Some(client_cert) = &client_cert {
+                request.extensions_mut().insert(client_cert.clone());
             }
             let admission = Arc::clone(tracked) as Arc<dyn Admission>;
             request.extensions_mut().insert(admission);
-            let flight = Flight::begin(Arc::clone(&activity), Arc::clone(&self.metrics));
-            respond(&*self.service, request, caller, flight)
+            let guard = InFlightGuard::new(Arc::clone(&activity), Arc::clone(&self.metrics));
+            respond(&*self.service, request, caller, guard)
         });
         let connection = http1::Builder::new()
             .half_close(false)
-            .max_header_size(HEAD_LEN_MAX)
+            .max_header_size(HEADER_LEN_MAX)
             .max_buf_size(BUFFER_LEN_MAX)
             .header_read_timeout(None)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
+        let result = tokio::select! {
+            result = connection.as_mut() => result,
             () = stopped(&mut stop) => {
-                activity.hurry();
+                activity.begin_shutdown();
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::debug!(address = %caller.address, %error, "a connection broke");
         }
     }

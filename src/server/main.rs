@@ -5,18 +5,18 @@ use std::ffi::OsString;
 use std::io::{Write, stderr, stdout};
 use std::process::ExitCode;
 
-use server::{ConfigError, ProcessEnvironment, Wiping, read, run};
+use server::{ConfigError, ProcessEnvironment, ZeroizingAllocator, read, run};
 
 #[global_allocator]
-static ALLOCATOR: Wiping = Wiping::ALLOCATOR;
+static ALLOCATOR: ZeroizingAllocator = ZeroizingAllocator::ALLOCATOR;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = args_os().collect();
-    if client::is_for_client(&arguments) {
+    if cli::is_client_command(&arguments) {
         let text = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
-        return client::run(&arguments, &vars_os().filter_map(text).collect());
+        return cli::run(&arguments, &vars_os().filter_map(text).collect());
     }
     let command = match read(arguments, &ProcessEnvironment) {
         Ok(command) => command,

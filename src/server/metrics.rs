@@ -1,11 +1,11 @@
 //! Counters of this node, and the pages that scrapers read. Names are those of MinIO's second
 //! version of metrics where the meaning is the same, so that its dashboards go on working.
 
-mod cluster_state;
-mod facts;
 mod page;
 mod process;
 mod render;
+mod snapshot;
+mod state_usage;
 mod usage;
 mod v3;
 
@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::admission::AdmissionControl;
-use crate::demand::Demand;
+use crate::client_load::ClientLoad;
 
-pub(crate) use cluster_state::StateUsage;
-pub(crate) use facts::{DriveFacts, Facts, HealFacts, Section};
 pub(crate) use render::render;
-pub(crate) use usage::{BucketUsage, Usage};
+pub(crate) use snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
+pub(crate) use state_usage::StateUsage;
+pub(crate) use usage::{BucketMetrics, Usage};
 
 /// Upper bounds of the classes of times to the first byte, in seconds.
 const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -29,10 +29,10 @@ const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) admission: Arc<AdmissionControl>,
-    pub(crate) demand: Arc<Demand>,
+    pub(crate) demand: Arc<ClientLoad>,
     started: Instant,
     started_at: SystemTime,
-    calls: Mutex<BTreeMap<&'static str, Calls>>,
+    by_api: Mutex<BTreeMap<&'static str, ApiStats>>,
     in_flight: AtomicU64,
     received: AtomicU64,
     sent: AtomicU64,
@@ -40,8 +40,8 @@ pub(crate) struct Metrics {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Calls {
-    all: u64,
+struct ApiStats {
+    total: u64,
     client_errors: u64,
     server_errors: u64,
     ttfb: [u64; TTFB_SECONDS.len()],
@@ -55,7 +55,7 @@ impl Metrics {
             demand: Arc::default(),
             started: Instant::now(),
             started_at: SystemTime::now(),
-            calls: Mutex::default(),
+            by_api: Mutex::default(),
             in_flight: AtomicU64::new(0),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
@@ -65,41 +65,41 @@ impl Metrics {
 
     /// Counts an answered call of an operation, such as `PutObject`: its status, and how long its
     /// first byte took.
-    pub(crate) fn called(&self, api: &'static str, status: u16, first_byte: Duration) {
+    pub(crate) fn record_request(&self, api: &'static str, status: u16, first_byte: Duration) {
         let seconds = first_byte.as_secs_f64();
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        let calls = calls.entry(api).or_default();
-        calls.all += 1;
-        calls.client_errors += u64::from((400..500).contains(&status));
-        calls.server_errors += u64::from(status >= 500);
-        for (count, bound) in calls.ttfb.iter_mut().zip(TTFB_SECONDS) {
+        let mut stats = self.by_api.lock().unwrap_or_else(PoisonError::into_inner);
+        let stats = stats.entry(api).or_default();
+        stats.total += 1;
+        stats.client_errors += u64::from((400..500).contains(&status));
+        stats.server_errors += u64::from(status >= 500);
+        for (count, bound) in stats.ttfb.iter_mut().zip(TTFB_SECONDS) {
             *count += u64::from(seconds <= bound);
         }
     }
 
     /// An answer that was counted as a success could not be sent to its end, by the server's fault.
-    pub(crate) fn broke_off(&self, api: &'static str) {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        calls.entry(api).or_default().server_errors += 1;
+    pub(crate) fn record_aborted_response(&self, api: &'static str) {
+        let mut stats = self.by_api.lock().unwrap_or_else(PoisonError::into_inner);
+        stats.entry(api).or_default().server_errors += 1;
     }
 
-    pub(crate) fn began(&self) {
+    pub(crate) fn request_started(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn ended(&self) {
+    pub(crate) fn request_finished(&self) {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn received(&self, bytes: usize) {
+    pub(crate) fn add_received(&self, bytes: usize) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn sent(&self, bytes: usize) {
+    pub(crate) fn add_sent(&self, bytes: usize) {
         self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn panicked(&self) {
+    pub(crate) fn record_panic(&self) {
         self.panics.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_state::{CaPhase, CaSeed, CaVersion, ClusterState, Command, NodeCa, StateCipher};
 use drive::{Drive, MetaWrite};
 use futures_util::future::join_all;
-use ledger::{CaPhase, CaSeed, CaVersion, Command, Ledger, NodeCa, Sealer};
 use parking_lot::Mutex;
-use peer::{Authority, Credentials};
+use rpc::{CertificateAuthority, Credentials};
 use tokio::time::{Instant, sleep, timeout};
 use types::DriveId;
 
-use crate::form::Formed;
-use crate::seat::Seat;
-use crate::this_node::{ThisNode, online};
+use crate::discovery::Topology;
+use crate::drive_handle::DriveHandle;
+use crate::local_node::{LocalNode, is_online};
 
 /// The name of the copy in a drive's metadata store.
 const RECORD_NAME: &[u8] = b"node-ca";
@@ -29,8 +29,8 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Holds the newest CA that this node knows, and the TLS credentials that follow from it.
 pub(crate) struct CaManager {
-    formed: Arc<Formed>,
-    sealer: Sealer,
+    topology: Arc<Topology>,
+    cipher: StateCipher,
     credentials: Credentials,
     /// The version that was on the drives at startup.
     loaded: CaVersion,
@@ -48,25 +48,29 @@ struct CaState {
 }
 
 /// Returns the CA that signs this node's certificate, and the trusted CAs.
-fn authorities(formed: &Formed, ca: &NodeCa) -> Result<(Authority, Vec<Authority>), peer::Error> {
-    let initial = formed.secret.node_seed(formed.deployment);
-    let build = |seed: Option<&CaSeed>| Authority::new(seed.map_or(&*initial, CaSeed::expose));
+fn authorities(
+    topology: &Topology,
+    ca: &NodeCa,
+) -> Result<(CertificateAuthority, Vec<CertificateAuthority>), rpc::Error> {
+    let initial = topology.secret.node_seed(topology.deployment);
+    let build =
+        |seed: Option<&CaSeed>| CertificateAuthority::new(seed.map_or(&*initial, CaSeed::expose));
     let trusted = ca.trusted().map(build).collect::<Result<_, _>>()?;
     Ok((build(ca.issuer())?, trusted))
 }
 
-fn decrypt(sealer: &Sealer, record: &[u8]) -> Option<NodeCa> {
-    serde_json::from_slice(&sealer.open(RECORD_NAME, record)?.1).ok()
+fn decrypt(cipher: &StateCipher, record: &[u8]) -> Option<NodeCa> {
+    serde_json::from_slice(&cipher.decrypt(RECORD_NAME, record)?.1).ok()
 }
 
 /// Returns a drive's copy, the initial CA if it has none, or `None` if it cannot be read.
-async fn read_copy(seat: &Seat, sealer: &Sealer) -> Option<NodeCa> {
-    let error = match timeout(DRIVE_TIMEOUT, seat.meta_scan(RECORD_NAME.into())).await {
+async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> Option<NodeCa> {
+    let error = match timeout(DRIVE_TIMEOUT, handle.meta_scan(RECORD_NAME.into())).await {
         Ok(Ok(records)) => {
             let Some((_, record)) = records.first() else {
                 return Some(NodeCa::default());
             };
-            match decrypt(sealer, record) {
+            match decrypt(cipher, record) {
                 Some(ca) => return Some(ca),
                 None => "the record is damaged".to_owned(),
             }
@@ -75,17 +79,20 @@ async fn read_copy(seat: &Seat, sealer: &Sealer) -> Option<NodeCa> {
         Err(error) => error.to_string(),
     };
     // An offline drive has been reported already.
-    if online(seat) {
-        tracing::warn!(drive = %seat.path().display(), error, "failed to read the node CA");
+    if is_online(handle) {
+        tracing::warn!(drive = %handle.path().display(), error, "failed to read the node CA");
     }
     None
 }
 
 impl CaManager {
     /// Reads the newest copy from this node's drives. Without one, uses the initial CA.
-    pub(crate) async fn load(formed: &Arc<Formed>) -> Result<Arc<Self>, peer::Error> {
-        let sealer = Sealer::new(&formed.secret);
-        let reads: Vec<_> = formed.own().map(|seat| read_copy(seat, &sealer)).collect();
+    pub(crate) async fn load(topology: &Arc<Topology>) -> Result<Arc<Self>, rpc::Error> {
+        let cipher = StateCipher::new(&topology.secret);
+        let reads: Vec<_> = topology
+            .local_handles()
+            .map(|handle| read_copy(handle, &cipher))
+            .collect();
         let copies: Vec<NodeCa> = join_all(reads).await.into_iter().flatten().collect();
         if copies.is_empty() {
             tracing::warn!(
@@ -94,11 +101,11 @@ impl CaManager {
         }
         let newest = copies.into_iter().max_by_key(NodeCa::version);
         let current = newest.unwrap_or_default();
-        let (issuer, trusted) = authorities(formed, &current)?;
+        let (issuer, trusted) = authorities(topology, &current)?;
         Ok(Arc::new(Self {
-            formed: Arc::clone(formed),
-            sealer,
-            credentials: Credentials::new(formed.me, &issuer, &trusted)?,
+            topology: Arc::clone(topology),
+            cipher,
+            credentials: Credentials::new(topology.node_id, &issuer, &trusted)?,
             loaded: current.version(),
             state: Mutex::new(CaState {
                 stored: current.version(),
@@ -127,7 +134,7 @@ impl CaManager {
         let state = self.state.lock();
         let awaits_peers = state.stored.phase() == CaPhase::Reissuing
             && state.confirmed < state.stored
-            && !self.formed.is_alone();
+            && !self.topology.is_single_node();
         CaVersion(state.stored.0 - u64::from(awaits_peers))
     }
 
@@ -142,7 +149,7 @@ impl CaManager {
         if ca.version() < state.current.version() || *ca == state.current {
             return;
         }
-        let applied = authorities(&self.formed, ca)
+        let applied = authorities(&self.topology, ca)
             .and_then(|(issuer, trusted)| self.credentials.set_authorities(&issuer, &trusted));
         if let Err(error) = applied {
             return tracing::error!(%error, "failed to apply the new node CA");
@@ -159,7 +166,7 @@ impl CaManager {
 
     /// Adopts what [`CaManager::export`] returned on `peer`. Returns whether it was valid and newer.
     pub(crate) fn import(&self, record: &[u8], peer: &str) -> bool {
-        decrypt(&self.sealer, record).is_some_and(|ca| self.adopt_successor(&ca, peer))
+        decrypt(&self.cipher, record).is_some_and(|ca| self.adopt_successor(&ca, peer))
     }
 
     /// Adopts a peer's CA if it is newer than the current one and descends from it. Returns whether
@@ -174,15 +181,17 @@ impl CaManager {
 
     fn encrypt(&self, ca: &NodeCa) -> Option<Vec<u8>> {
         let plain = serde_json::to_vec(ca).ok()?;
-        self.sealer.seal(RECORD_NAME, ca.version().0, &plain).ok()
+        self.cipher
+            .encrypt(RECORD_NAME, ca.version().0, &plain)
+            .ok()
     }
 
     /// Applies the CA of the cluster state, and keeps a copy on every drive, including drives that
     /// come online later. Runs forever.
-    pub(crate) async fn follow(self: Arc<Self>, ledger: Arc<Ledger>) {
-        let (mut changes, mut copies) = (ledger.changes(), BTreeMap::new());
+    pub(crate) async fn follow(self: Arc<Self>, cluster_state: Arc<ClusterState>) {
+        let (mut changes, mut copies) = (cluster_state.watch_applied(), BTreeMap::new());
         loop {
-            self.adopt(&ledger.view().node_ca, "cluster state");
+            self.adopt(&cluster_state.view().node_ca, "cluster state");
             self.store(&mut copies).await;
             if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
                 return;
@@ -197,12 +206,16 @@ impl CaManager {
             return;
         }
         let mut writes = Vec::new();
-        for seat in self.formed.own().filter(|seat| online(seat)) {
-            let drive = seat.identity().drive;
+        for handle in self
+            .topology
+            .local_handles()
+            .filter(|handle| is_online(handle))
+        {
+            let drive = handle.identity().drive;
             if copies.get(&drive) != Some(&ca)
                 && let Some(record) = self.encrypt(&ca)
             {
-                let write = seat.meta_write(vec![MetaWrite {
+                let write = handle.meta_write(vec![MetaWrite {
                     key: Bytes::from_static(RECORD_NAME),
                     value: Some(record.into()),
                 }]);
@@ -230,25 +243,25 @@ impl CaManager {
 }
 
 /// Audits each change of the CA, and proposes the next phase when that is due. Runs forever.
-pub(crate) async fn run_rotations(node: Arc<ThisNode>) {
+pub(crate) async fn run_rotations(node: Arc<LocalNode>) {
     let (mut audited, mut phase_started) = (node.node_ca.loaded, Instant::now());
     loop {
         let current = node.node_ca.current();
         if current.version() != audited {
             (audited, phase_started) = (current.version(), Instant::now());
-            node.sources.told.audit.record_ca_change(audited);
+            node.sources.sinks.audit.record_ca_change(audited);
         }
-        let is_ahead = || current.version() > node.ledger.view().node_ca.version();
+        let is_ahead = || current.version() > node.cluster_state.view().node_ca.version();
         let next = if is_ahead() {
             // Unless this node lags, the cluster state was restored or recovered without the CA.
-            let is_lost = node.ledger.barrier().await.is_ok() && is_ahead();
+            let is_lost = node.cluster_state.barrier().await.is_ok() && is_ahead();
             is_lost.then_some(current)
         } else {
             let is_due = || is_phase_over(&node, audited, phase_started.elapsed());
             current.next_phase().filter(|_| is_due())
         };
         if let Some(next) = next
-            && let Err(error) = node.ledger.propose(Command::SetNodeCa(next)).await
+            && let Err(error) = node.cluster_state.propose(Command::SetNodeCa(next)).await
         {
             tracing::debug!(%error, "failed to update the node CA; retrying");
         }
@@ -257,17 +270,17 @@ pub(crate) async fn run_rotations(node: Arc<ThisNode>) {
 }
 
 /// Whether this node is the leader, and every online node has applied `version` or timed out.
-fn is_phase_over(node: &ThisNode, version: CaVersion, elapsed: Duration) -> bool {
+fn is_phase_over(node: &LocalNode, version: CaVersion, elapsed: Duration) -> bool {
     let is_applied = node.node_ca.applied_version() >= version;
-    let Some(colleagues) = &node.colleagues else {
+    let Some(admin_client) = &node.admin_client else {
         return is_applied;
     };
-    if !node.ledger.leads() {
+    if !node.cluster_state.is_leader() {
         return false;
     }
-    let lagging = colleagues
-        .others()
-        .filter(|it| it.facts.node_ca < version.0);
+    let lagging = admin_client
+        .live_peers()
+        .filter(|it| it.status.node_ca < version.0);
     let lagging: Vec<u64> = lagging.map(|it| it.node.as_u64()).collect();
     if is_applied && lagging.is_empty() {
         return true;
@@ -287,13 +300,13 @@ fn is_phase_over(node: &ThisNode, version: CaVersion, elapsed: Duration) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rig::Node;
+    use crate::fixture::TestNode;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn version_is_not_applied_until_a_drive_has_stored_it() {
-        let home = tempfile::tempdir().unwrap();
-        let node = Node::start(home.path()).await;
-        let manager = CaManager::load(&node.formed).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let node = TestNode::start(dir.path()).await;
+        let manager = CaManager::load(&node.topology).await.unwrap();
         let first = NodeCa::default().start_rotation(CaSeed::random().unwrap());
         let (first, mut copies) = (first.unwrap(), BTreeMap::new());
         assert!(manager.adopt_successor(&first, "test"));

@@ -3,10 +3,10 @@
 //! Whoever makes a record never waits. Records go to disk and are sent from there, so that neither a restart nor a power cut loses
 //! what was written. What no disk takes waits in memory. What is more than may wait is lost, and counted.
 
+mod disk_queue;
 mod file;
 mod outboxes;
-mod postman;
-mod shelf;
+mod webhook;
 
 use std::io;
 use std::path::Path;
@@ -21,10 +21,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Webhook;
+use disk_queue::BatchFile;
+pub(crate) use disk_queue::DiskQueue;
 pub(crate) use outboxes::Outboxes;
-use postman::Postman;
-pub(crate) use shelf::Shelf;
-use shelf::Shelved;
+use webhook::WebhookSender;
 
 /// How many bytes of records may wait in memory, and on disk: somebody may send requests with long heads to have it filled.
 const MEMORY_MAX: u64 = 64 << 20;
@@ -32,236 +32,247 @@ const DISK_MAX: u64 = 1 << 30;
 /// How many records may wait for a file.
 const FILE_QUEUE_MAX: u64 = 100_000;
 /// Records sent at once: one after another would be too slow for a busy node.
-const SENT_AT_ONCE: usize = 8;
+const CONCURRENT_SENDS: usize = 8;
 /// Records that are written with one sync, at most.
 const BATCH_MAX: usize = 1000;
 /// How long records gather after fewer than that: objects need the syncs of the same disk.
-const GATHER_FOR: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// How often it is looked whether the last records are safe.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where records go in.
 pub(crate) struct Outbox {
     name: String,
     /// Bounded by `count`.
     queue: mpsc::UnboundedSender<Bytes>,
-    waiting_max: AtomicU64,
-    count: Arc<Count>,
+    queued_max: AtomicU64,
+    counters: Arc<Counters>,
     /// The hash of the last record, which the next one names: none is changed or taken out unseen.
-    last: Mutex<Option<blake3::Hash>>,
+    last_hash: Mutex<Option<blake3::Hash>>,
 }
 
 /// What became of them.
 #[derive(Default)]
-struct Count {
-    all: AtomicU64,
+struct Counters {
+    total: AtomicU64,
     lost: AtomicU64,
-    waiting: AtomicU64,
+    queued: AtomicU64,
     /// The bytes of those that wait in memory, and of those on disk.
-    memory: AtomicU64,
-    disk: AtomicU64,
+    memory_bytes: AtomicU64,
+    disk_bytes: AtomicU64,
 }
 
 /// The same at one moment, for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OutboxFacts {
+pub(crate) struct OutboxStats {
     pub(crate) name: String,
-    pub(crate) all: u64,
+    pub(crate) total: u64,
     pub(crate) lost: u64,
-    pub(crate) waiting: u64,
+    pub(crate) queued: u64,
 }
 
 /// Who takes records.
 enum Target {
-    Webhook(Arc<Postman>),
+    Webhook(Arc<WebhookSender>),
     /// With the line that was its last at the start.
     File(Arc<Path>, Option<Bytes>),
 }
 
 /// Records that came in together, where they wait.
 enum Batch {
-    Disk(Shelved),
+    Disk(BatchFile),
     Memory(Vec<Bytes>),
 }
 
 impl Outbox {
     /// Sends what waits on disk, and what comes in from now on.
-    fn to_webhook(webhook: &Webhook, postman: Arc<Postman>, usual: &Shelf) -> io::Result<Self> {
-        let (name, mut shelf) = (&webhook.name, usual.clone());
+    fn to_webhook(
+        webhook: &Webhook,
+        sender: Arc<WebhookSender>,
+        default_queue: &DiskQueue,
+    ) -> io::Result<Self> {
+        let (name, mut disk_queue) = (&webhook.name, default_queue.clone());
         if let Some(directory) = &webhook.queue_dir {
             std::fs::create_dir_all(directory.join(name))?;
-            shelf = usual.at(vec![directory.clone()]);
+            disk_queue = default_queue.with_dirs(vec![directory.clone()]);
         }
-        let (target, waiting_max) = (Target::Webhook(postman), webhook.queue_size as u64);
+        let (target, queued_max) = (Target::Webhook(sender), webhook.queue_size as u64);
         Ok(Self::open(
             name,
             target,
-            &shelf,
-            shelf.left(name),
-            waiting_max,
+            &disk_queue,
+            disk_queue.pending_files(name),
+            queued_max,
         ))
     }
 
     /// Appends the same to a file. Fails if that cannot be written now, unless records wait for it: then it is down, and not mistyped.
-    pub(crate) fn to_file(name: &str, path: &Path, shelf: &Shelf) -> io::Result<Self> {
-        let left = shelf.left(name);
-        if left.is_empty() {
-            let named = |error| io::Error::other(format!("{name} {}: {error}", path.display()));
-            file::append(path, b"").map_err(named)?;
+    pub(crate) fn to_file(name: &str, path: &Path, disk_queue: &DiskQueue) -> io::Result<Self> {
+        let pending = disk_queue.pending_files(name);
+        if pending.is_empty() {
+            let with_path = |error| io::Error::other(format!("{name} {}: {error}", path.display()));
+            file::append(path, b"").map_err(with_path)?;
         }
         let written = file::last_line(path).map(Bytes::from);
-        let last = left.last().and_then(|file| shelf.last_record(file));
+        let last = pending.last().and_then(|file| disk_queue.last_record(file));
         let last = last.or_else(|| written.clone());
         let target = Target::File(path.into(), written);
-        let outbox = Self::open(name, target, shelf, left, FILE_QUEUE_MAX);
-        *outbox.last.lock() = last.map(|line| blake3::hash(&line));
+        let outbox = Self::open(name, target, disk_queue, pending, FILE_QUEUE_MAX);
+        *outbox.last_hash.lock() = last.map(|line| blake3::hash(&line));
         Ok(outbox)
     }
 
     fn open(
         name: &str,
         target: Target,
-        shelf: &Shelf,
-        left: Vec<Shelved>,
-        waiting_max: u64,
+        disk_queue: &DiskQueue,
+        pending: Vec<BatchFile>,
+        queued_max: u64,
     ) -> Self {
         let (queue, records) = mpsc::unbounded_channel();
-        let (shelved, batches) = mpsc::unbounded_channel();
-        let count = Arc::<Count>::default();
-        let first = (name.to_owned(), Shelved::number_behind(&left));
-        for file in left {
-            count.waiting.fetch_add(file.count, Ordering::Relaxed);
-            count.disk.fetch_add(file.len, Ordering::Relaxed);
-            shelved
+        let (batch_tx, batches) = mpsc::unbounded_channel();
+        let counters = Arc::<Counters>::default();
+        let first = (name.to_owned(), BatchFile::next_seq(&pending));
+        for file in pending {
+            counters.queued.fetch_add(file.count, Ordering::Relaxed);
+            counters.disk_bytes.fetch_add(file.len, Ordering::Relaxed);
+            batch_tx
                 .send(Batch::Disk(file))
                 .expect("its other end is here");
         }
-        tokio::spawn(shelve(
+        tokio::spawn(persist_loop(
             records,
-            shelved,
-            shelf.clone(),
+            batch_tx,
+            disk_queue.clone(),
             first,
-            Arc::clone(&count),
+            Arc::clone(&counters),
         ));
-        tokio::spawn(send(batches, shelf.clone(), target, Arc::clone(&count)));
+        tokio::spawn(deliver_loop(
+            batches,
+            disk_queue.clone(),
+            target,
+            Arc::clone(&counters),
+        ));
         Self {
             name: name.to_owned(),
             queue,
-            waiting_max: AtomicU64::new(waiting_max),
-            last: Mutex::default(),
-            count,
+            queued_max: AtomicU64::new(queued_max),
+            last_hash: Mutex::default(),
+            counters,
         }
     }
 
     /// Takes a record, if there is room for it.
-    pub(crate) fn put(&self, record: &Value) {
+    pub(crate) fn push(&self, record: &Value) {
         let fields = record.to_string();
         let fields = fields.strip_prefix('{').unwrap_or("}");
         // Held until it is in the queue. One that is lost leaves its gap in the chain.
-        let mut last = self.last.lock();
+        let mut last = self.last_hash.lock();
         let previous = last.map(|hash| hash.to_hex()).unwrap_or_default();
         let record = Bytes::from(format!(r#"{{"previous":"{previous}",{fields}"#));
         *last = Some(blake3::hash(&record));
-        let (count, len) = (&self.count, record.len() as u64);
-        count.all.fetch_add(1, Ordering::Relaxed);
-        let waiting = count.waiting.fetch_add(1, Ordering::Relaxed);
-        let memory = count.memory.fetch_add(len, Ordering::Relaxed);
-        let is_full = waiting >= self.waiting_max.load(Ordering::Relaxed)
+        let (counters, len) = (&self.counters, record.len() as u64);
+        counters.total.fetch_add(1, Ordering::Relaxed);
+        let queued = counters.queued.fetch_add(1, Ordering::Relaxed);
+        let memory = counters.memory_bytes.fetch_add(len, Ordering::Relaxed);
+        let is_full = queued >= self.queued_max.load(Ordering::Relaxed)
             || memory + len > MEMORY_MAX
-            || count.disk.load(Ordering::Relaxed) + len > DISK_MAX;
+            || counters.disk_bytes.load(Ordering::Relaxed) + len > DISK_MAX;
         if is_full || self.queue.send(record).is_err() {
-            count.memory.fetch_sub(len, Ordering::Relaxed);
-            count.waiting.fetch_sub(1, Ordering::Relaxed);
-            count.lost.fetch_add(1, Ordering::Relaxed);
+            counters.memory_bytes.fetch_sub(len, Ordering::Relaxed);
+            counters.queued.fetch_sub(1, Ordering::Relaxed);
+            counters.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// So many records never came here.
-    pub(crate) fn lose(&self, count: u64) {
-        self.count.all.fetch_add(count, Ordering::Relaxed);
-        self.count.lost.fetch_add(count, Ordering::Relaxed);
+    pub(crate) fn record_lost(&self, count: u64) {
+        self.counters.total.fetch_add(count, Ordering::Relaxed);
+        self.counters.lost.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Waits until all records are sent, but not for longer than this.
-    pub(crate) async fn rest(&self, within: Duration) {
-        let end = Instant::now() + within;
-        while self.count.waiting.load(Ordering::Relaxed) > 0 && Instant::now() < end {
-            sleep(LOOK_EVERY).await;
+    pub(crate) async fn flush(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
+        while self.counters.queued.load(Ordering::Relaxed) > 0 && Instant::now() < deadline {
+            sleep(FLUSH_POLL_INTERVAL).await;
         }
     }
 
-    pub(crate) fn facts(&self) -> OutboxFacts {
-        let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        OutboxFacts {
+    pub(crate) fn stats(&self) -> OutboxStats {
+        let counter = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        OutboxStats {
             name: self.name.clone(),
-            all: count(&self.count.all),
-            lost: count(&self.count.lost),
-            waiting: count(&self.count.waiting),
+            total: counter(&self.counters.total),
+            lost: counter(&self.counters.lost),
+            queued: counter(&self.counters.queued),
         }
     }
 }
 
 /// Writes records to disk as they come, under this name and from this number on, and hands them on.
-async fn shelve(
-    mut coming: mpsc::UnboundedReceiver<Bytes>,
-    shelved: mpsc::UnboundedSender<Batch>,
-    shelf: Shelf,
-    (name, mut number): (String, u64),
-    count: Arc<Count>,
+async fn persist_loop(
+    mut incoming: mpsc::UnboundedReceiver<Bytes>,
+    batch_tx: mpsc::UnboundedSender<Batch>,
+    disk_queue: DiskQueue,
+    (name, mut seq): (String, u64),
+    counters: Arc<Counters>,
 ) {
     let mut has_failed = false;
     loop {
         let mut records = Vec::new();
-        let many = coming.recv_many(&mut records, BATCH_MAX).await;
-        if many == 0 {
+        let record_count = incoming.recv_many(&mut records, BATCH_MAX).await;
+        if record_count == 0 {
             return;
         }
-        let added = shelf.add(&name, number, &records).await;
+        let added = disk_queue.add(&name, seq, &records).await;
         // Only once: the log may be what waits here.
         if !has_failed && let Err(error) = &added {
             tracing::error!(%error, %name, "no disk takes records, and they wait in memory");
         }
         has_failed = added.is_err();
-        number += 1;
+        seq += 1;
         let batch = match added {
             Ok(Some(file)) => {
-                count.disk.fetch_add(file.len, Ordering::Relaxed);
-                count.memory.fetch_sub(len_of(&records), Ordering::Relaxed);
+                counters.disk_bytes.fetch_add(file.len, Ordering::Relaxed);
+                counters
+                    .memory_bytes
+                    .fetch_sub(total_len(&records), Ordering::Relaxed);
                 Batch::Disk(file)
             }
             _ => Batch::Memory(records),
         };
-        if shelved.send(batch).is_err() {
+        if batch_tx.send(batch).is_err() {
             return;
         }
-        if many < BATCH_MAX {
-            sleep(GATHER_FOR).await;
+        if record_count < BATCH_MAX {
+            sleep(BATCH_DELAY).await;
         }
     }
 }
 
 /// Sends records from where they wait: what is being sent when the process ends is sent again.
-async fn send(
-    mut waiting: mpsc::UnboundedReceiver<Batch>,
-    shelf: Shelf,
+async fn deliver_loop(
+    mut queued: mpsc::UnboundedReceiver<Batch>,
+    disk_queue: DiskQueue,
     target: Target,
-    count: Arc<Count>,
+    counters: Arc<Counters>,
 ) {
     let mut batches = Vec::new();
-    while waiting.recv_many(&mut batches, SENT_AT_ONCE).await > 0 {
-        let (mut records, mut files) = (Vec::<Bytes>::new(), Vec::<Shelved>::new());
-        let (mut many, mut memory, mut disk) = (0_u64, 0_u64, 0_u64);
+    while queued.recv_many(&mut batches, CONCURRENT_SENDS).await > 0 {
+        let (mut records, mut files) = (Vec::<Bytes>::new(), Vec::<BatchFile>::new());
+        let (mut record_count, mut memory, mut disk) = (0_u64, 0_u64, 0_u64);
         for batch in std::mem::take(&mut batches) {
             match batch {
-                Batch::Memory(held) => {
-                    many += held.len() as u64;
-                    memory += len_of(&held);
-                    records.extend(held);
+                Batch::Memory(buffered) => {
+                    record_count += buffered.len() as u64;
+                    memory += total_len(&buffered);
+                    records.extend(buffered);
                 }
                 Batch::Disk(file) => {
-                    many += file.count;
+                    record_count += file.count;
                     disk += file.len;
-                    let read = shelf.read(&file).await;
+                    let read = disk_queue.read(&file).await;
                     match read {
                         Ok(read) => {
                             records.extend(read);
@@ -274,30 +285,30 @@ async fn send(
                 }
             }
         }
-        let taken = match &target {
-            Target::Webhook(postman) => postman.deliver_all(records).await,
+        let delivered = match &target {
+            Target::Webhook(sender) => sender.deliver_all(records).await,
             Target::File(path, written) => {
-                file::keep(path, &records, written.as_ref()).await;
+                file::append_with_retry(path, &records, written.as_ref()).await;
                 records.len()
             }
         };
         for file in files {
             file.remove().await;
         }
-        let lost = many.saturating_sub(taken as u64);
-        count.lost.fetch_add(lost, Ordering::Relaxed);
-        count.memory.fetch_sub(memory, Ordering::Relaxed);
-        count.disk.fetch_sub(disk, Ordering::Relaxed);
-        count.waiting.fetch_sub(many, Ordering::Relaxed);
+        let lost = record_count.saturating_sub(delivered as u64);
+        counters.lost.fetch_add(lost, Ordering::Relaxed);
+        counters.memory_bytes.fetch_sub(memory, Ordering::Relaxed);
+        counters.disk_bytes.fetch_sub(disk, Ordering::Relaxed);
+        counters.queued.fetch_sub(record_count, Ordering::Relaxed);
     }
 }
 
-fn len_of(records: &[Bytes]) -> u64 {
+fn total_len(records: &[Bytes]) -> u64 {
     records.iter().map(|record| record.len() as u64).sum()
 }
 
 /// A line for each.
-fn lines(records: &[Bytes]) -> Vec<u8> {
+fn join_lines(records: &[Bytes]) -> Vec<u8> {
     let lines = records.iter().flat_map(|record| [&record[..], b"\n"]);
     lines.collect::<Vec<_>>().concat()
 }

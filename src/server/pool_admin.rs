@@ -2,59 +2,59 @@
 
 use std::time::Duration;
 
+use cluster_state::{Command, PoolChange, Pools, State};
 use drive::Drive;
-use ledger::{Command, PoolChange, Pools, State};
 use types::Slot;
 
+use crate::bucket_usage::UsageSnapshot;
 use crate::cluster::{clock_ms, reported_health};
-use crate::config::PoolOrder;
-use crate::front::Node;
-use crate::homes::{may_drain, may_fill, strengths};
-use crate::inventory::Inventory;
-use crate::this_node::{ThisNode, all_drives, online};
+use crate::config::PoolAction;
+use crate::local_node::{LocalNode, all_drives, is_online};
+use crate::rebalance::{check_can_drain, check_can_fill, strengths};
+use crate::router::MonitoredNode;
 
 /// Executes a pool command and returns its output.
-pub(crate) async fn execute(node: &ThisNode, order: PoolOrder) -> Result<String, String> {
+pub(crate) async fn execute(node: &LocalNode, command: PoolAction) -> Result<String, String> {
     let drain = |pool, drain| PoolChange::Drain {
         pool,
         drain,
         now_ms: clock_ms(),
     };
-    let change = match order {
-        PoolOrder::Status => None,
-        PoolOrder::Decommission(pool) => {
-            may_drain(node, pool).await?;
+    let change = match command {
+        PoolAction::Status => None,
+        PoolAction::Decommission(pool) => {
+            check_can_drain(node, pool).await?;
             Some(drain(pool, true))
         }
-        PoolOrder::Cancel(pool) => {
-            may_fill(node, pool)?;
+        PoolAction::Cancel(pool) => {
+            check_can_fill(node, pool)?;
             Some(drain(pool, false))
         }
-        PoolOrder::Rebalance => Some(PoolChange::Balance),
-        PoolOrder::PreviewAbandon(pool) => {
+        PoolAction::Rebalance => Some(PoolChange::Rebalance),
+        PoolAction::PreviewAbandon(pool) => {
             plan_abandon(node, pool).await?;
-            return Ok(describe_loss(node, pool, &node.newest_inventory().await));
+            return Ok(describe_loss(node, pool, &node.newest_usage().await));
         }
-        PoolOrder::Abandon(pool) => Some(plan_abandon(node, pool).await?),
+        PoolAction::Abandon(pool) => Some(plan_abandon(node, pool).await?),
     };
     if let Some(change) = change {
-        let made = node.ledger.propose(Command::Pools(change)).await;
-        made.map_err(|error| error.to_string())?;
+        let result = node.cluster_state.propose(Command::Pools(change)).await;
+        result.map_err(|error| error.to_string())?;
     }
-    if let PoolOrder::Abandon(pool) = order {
+    if let PoolAction::Abandon(pool) = command {
         tracing::warn!(pool, "pool abandoned by an operator; its objects are lost");
     }
-    let pools = node.formed.pools().into_iter();
+    let pools = node.topology.pools().into_iter();
     Ok(pools.map(|pool| summarize(node, pool) + "\n").collect())
 }
 
 /// Checks that a pool is lost, and chooses the pools that take over its slots.
-async fn plan_abandon(node: &ThisNode, pool: u16) -> Result<PoolChange, String> {
-    node.ledger.barrier().await.map_err(|error| {
+async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String> {
+    node.cluster_state.barrier().await.map_err(|error| {
         format!("{error}: if these nodes are lost for good, run `sarsen ledger recover` first")
     })?;
-    let (state, unavailable) = (node.ledger.view(), node.health().unavailable_pools());
-    if !state.has_pool(pool) || state.pools.is_out(pool) {
+    let (state, unavailable) = (node.cluster_state.view(), node.health().unavailable_pools());
+    if !state.has_pool(pool) || state.pools.is_decommissioned(pool) {
         return Err(format!(
             "pool {pool} does not exist or holds no objects: see `sarsen pool status`"
         ));
@@ -70,7 +70,7 @@ async fn plan_abandon(node: &ThisNode, pool: u16) -> Result<PoolChange, String> 
              check the network, or retry in a minute if the pool has just failed"
         ));
     }
-    let mut candidates = strengths(&node.formed, &node.store);
+    let mut candidates = strengths(&node.topology, &node.store);
     candidates.retain(|other, _| {
         state.has_pool(*other)
             && !state.pools.drained.contains(other)
@@ -90,15 +90,15 @@ async fn plan_abandon(node: &ThisNode, pool: u16) -> Result<PoolChange, String> 
 }
 
 /// Whether gossip, which other nodes relay, shows a read quorum in every set of a pool.
-fn is_reported_readable(node: &ThisNode, pool: u16) -> bool {
-    let drives = all_drives(&node.formed, node.colleagues.as_ref());
-    let mut sets = node.formed.sets.iter().filter(|set| set.at.0 == pool);
-    sets.all(|set| reported_health(set.at, node.classes(set).standard, &drives).is_readable())
+fn is_reported_readable(node: &LocalNode, pool: u16) -> bool {
+    let drives = all_drives(&node.topology, node.admin_client.as_ref());
+    let mut sets = node.topology.sets.iter().filter(|set| set.id.0 == pool);
+    sets.all(|set| reported_health(set.id, node.classes(set).standard, &drives).is_readable())
 }
 
 /// States what abandoning a pool loses. Only the pool's drives know the names of its objects.
-fn describe_loss(node: &ThisNode, pool: u16, inventory: &Inventory) -> String {
-    let state = node.ledger.view();
+fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> String {
+    let state = node.cluster_state.view();
     let slots = (state.pools.slots_in(pool) + state.pools.slots_leaving(pool)) as u64;
     let share = |total: u64| total.saturating_mul(slots).div_ceil(Slot::COUNT.into());
     let mut lines = vec![
@@ -109,22 +109,22 @@ fn describe_loss(node: &ThisNode, pool: u16, inventory: &Inventory) -> String {
             share(100)
         ),
     ];
-    let usage = inventory.usage(&state).into_iter();
+    let usage = snapshot.to_metrics(&state).into_iter();
     for bucket in usage.flat_map(|usage| usage.buckets) {
-        let (name, objects) = (bucket.name, bucket.held.objects);
-        let (lost, bytes) = (share(objects), client::size(share(bucket.held.bytes)));
+        let (name, objects) = (bucket.name, bucket.usage.objects);
+        let (lost, bytes) = (share(objects), cli::format_size(share(bucket.usage.bytes)));
         if objects > 0 {
             lines.push(format!(
                 "  {name}: about {lost} of {objects} objects ({bytes}), by the last count"
             ));
         }
     }
-    if !state.pools.moves.is_empty() {
+    if !state.pools.migrations.is_empty() {
         let note = "A move is unfinished: objects that are in another pool now are kept.";
         lines.push(note.to_owned());
     }
     let sets = node.health().sets;
-    if sets.iter().any(|set| set.at.0 == pool && set.is_readable()) {
+    if sets.iter().any(|set| set.id.0 == pool && set.is_readable()) {
         let advice = "Some of its erasure sets are still readable. To save their objects, \
                       decommission the pool first, and wait until no more objects move.";
         lines.push(advice.to_owned());
@@ -134,10 +134,10 @@ fn describe_loss(node: &ThisNode, pool: u16, inventory: &Inventory) -> String {
 }
 
 /// Returns the status line of a pool.
-pub(crate) fn summarize(node: &ThisNode, pool: u16) -> String {
-    let state = node.ledger.view();
-    let sets = || node.formed.sets.iter().filter(|set| set.at.0 == pool);
-    let drives: usize = sets().map(|set| set.seats.len()).sum();
+pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
+    let state = node.cluster_state.view();
+    let sets = || node.topology.sets.iter().filter(|set| set.id.0 == pool);
+    let drives: usize = sets().map(|set| set.drives.len()).sum();
     let pattern = sets().next().map_or("", |set| &set.pattern);
     let (slots, phase) = (state.pools.slots_in(pool), describe_phase(&state, pool));
     let mut parts = vec![format!(
@@ -145,13 +145,13 @@ pub(crate) fn summarize(node: &ThisNode, pool: u16) -> String {
     )];
     let is_moving = state.pools.slots_leaving(pool) > 0;
     parts.extend(describe_transfer(node, &state.pools, pool).filter(|_| is_moving));
-    let mut seats = node.formed.seats();
-    let offline = seats.find(|seat| seat.identity().pool == pool && !online(seat));
+    let mut handles = node.topology.handles();
+    let offline = handles.find(|handle| handle.identity().pool == pool && !is_online(handle));
     if node.health().unavailable_pools().contains(&pool) {
         parts.push("UNAVAILABLE: bring its drives back, or run `sarsen pool abandon`".to_owned());
-    } else if let Some(seat) = offline.filter(|_| is_moving) {
+    } else if let Some(handle) = offline.filter(|_| is_moving) {
         // Keys move without the drive, but a slot's move ends only when all drives confirm it.
-        let (path, node) = (seat.path().display(), seat.node());
+        let (path, node) = (handle.path().display(), handle.node());
         parts.push(format!(
             "they wait for {path} of node {node}, which is offline: bring it back, or replace it"
         ));
@@ -166,20 +166,26 @@ fn describe_phase(state: &State, pool: u16) -> String {
         _ if !state.has_pool(pool) => "not begun: the log says what it waits for".to_owned(),
         _ if state.is_abandoned(pool) => "abandoned".to_owned(),
         false if leaving > 0 => format!("in use, {leaving} slots are leaving it"),
-        false if slots == 0 && !pools.uneven => "unused until `sarsen pool rebalance`".to_owned(),
+        false if slots == 0 && !pools.needs_rebalance => {
+            "unused until `sarsen pool rebalance`".to_owned()
+        }
         false => "in use".to_owned(),
-        true if pools.is_out(pool) => "empty".to_owned(),
+        true if pools.is_decommissioned(pool) => "empty".to_owned(),
         true => format!("being emptied, {} slots are left", slots + leaving),
     }
 }
 
-fn describe_transfer(node: &ThisNode, pools: &Pools, pool: u16) -> Option<String> {
+fn describe_transfer(node: &LocalNode, pools: &Pools, pool: u16) -> Option<String> {
     let moved = pools.transfers.get(&pool)?.moved;
     let rate = moved
         .bytes
         .saturating_mul(1000)
         .checked_div(moved.elapsed_ms())?;
-    let (objects, bytes, rate) = (moved.objects, client::size(moved.bytes), client::size(rate));
+    let (objects, bytes, rate) = (
+        moved.objects,
+        cli::format_size(moved.bytes),
+        cli::format_size(rate),
+    );
     let left = estimate_time_left(node, pool).map_or_else(String::new, |left| {
         format!(", about {} min left", left.as_secs().div_ceil(60).max(1))
     });
@@ -189,11 +195,11 @@ fn describe_transfer(node: &ThisNode, pools: &Pools, pool: u16) -> Option<String
 }
 
 /// Extrapolates the rate of a running transfer out of a pool, assuming equally full slots.
-pub(crate) fn estimate_time_left(node: &ThisNode, pool: u16) -> Option<Duration> {
-    let state = node.ledger.view();
-    let is_running = state.pools.slots_leaving(pool) > 0 && !state.pools.rest();
+pub(crate) fn estimate_time_left(node: &LocalNode, pool: u16) -> Option<Duration> {
+    let state = node.cluster_state.view();
+    let is_running = state.pools.slots_leaving(pool) > 0 && !state.pools.is_migration_paused();
     let transfer = state.pools.transfers.get(&pool).filter(|_| is_running)?;
-    let slot_bytes = node.inventory.borrow().all_bytes() / u64::from(Slot::COUNT);
+    let slot_bytes = node.usage.borrow().total_bytes() / u64::from(Slot::COUNT);
     let (total, moved) = (slot_bytes.saturating_mul(transfer.slots), transfer.moved);
     let left = u128::from(total.checked_sub(moved.bytes)?);
     let left_ms = (left * u128::from(moved.elapsed_ms())).checked_div(moved.bytes.into())?;

@@ -5,77 +5,80 @@ use std::fmt::Write;
 use std::fs::{DirEntry, read_dir, read_to_string};
 use std::time::{Duration, Instant};
 
-use admin::{Profile, Watch};
+use admin_api::{Profile, ProfileRequest};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::machine::TICK_MS;
+use crate::host::TICK_MS;
 
 /// Threads of one name: how many there are, and how long they ran for the program and for the system, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Work {
+struct CpuUsage {
     threads: u64,
-    program_ms: u64,
+    user_ms: u64,
     system_ms: u64,
 }
 
 /// Watches this process. Holds what its threads had done when it was told to begin.
 #[derive(Default)]
-pub(crate) struct Profiler(Mutex<Option<(Instant, BTreeMap<String, Work>)>>);
+pub(crate) struct Profiler(Mutex<Option<(Instant, BTreeMap<String, CpuUsage>)>>);
 
 impl Profiler {
-    pub(crate) async fn watch(&self, watch: Watch) -> Result<Profile, String> {
-        let now = (Instant::now(), threads());
-        let (began, before) = match watch {
-            Watch::For(time) => {
+    pub(crate) async fn run(&self, mode: ProfileRequest) -> Result<Profile, String> {
+        let now = (Instant::now(), sample_threads());
+        let (started, before) = match mode {
+            ProfileRequest::Timed(time) => {
                 sleep(time).await;
                 now
             }
-            Watch::Begin => {
+            ProfileRequest::Start => {
                 *self.0.lock() = Some(now);
                 return Ok(Profile::new());
             }
-            Watch::End => self.0.lock().take().ok_or("no profile was begun")?,
+            ProfileRequest::Stop => self.0.lock().take().ok_or("no profile was begun")?,
         };
         let texts = [
-            ("cpu", describe(&before, &threads(), began.elapsed())),
+            (
+                "cpu",
+                describe(&before, &sample_threads(), started.elapsed()),
+            ),
             (
                 "mem",
                 read_to_string("/proc/self/status").unwrap_or_default(),
             ),
-            ("threads", waits()),
+            ("threads", wait_channels()),
         ];
         Ok(texts.map(|(kind, text)| (kind.to_owned(), text)).into())
     }
 }
 
 /// Each thread, and where in the system it waits: proc_pid_wchan(5).
-fn waits() -> String {
+fn wait_channels() -> String {
     let threads = read_dir("/proc/self/task").into_iter().flatten().flatten();
     let line = |thread: DirEntry| {
-        let told = |name| read_to_string(thread.path().join(name)).unwrap_or_default();
-        format!("{:<16} {}\n", told("comm").trim(), told("wchan"))
+        let read_file = |name| read_to_string(thread.path().join(name)).unwrap_or_default();
+        format!("{:<16} {}\n", read_file("comm").trim(), read_file("wchan"))
     };
     threads.map(line).collect()
 }
 
-fn threads() -> BTreeMap<String, Work> {
-    let mut all: BTreeMap<String, Work> = BTreeMap::new();
+fn sample_threads() -> BTreeMap<String, CpuUsage> {
+    let mut all: BTreeMap<String, CpuUsage> = BTreeMap::new();
     for thread in read_dir("/proc/self/task").into_iter().flatten().flatten() {
         // One that has ended since is none.
         let stat = read_to_string(thread.path().join("stat")).unwrap_or_default();
-        if let Some((name, program_ms, system_ms)) = read(&stat) {
-            let work = all.entry(family(name)).or_default();
-            work.threads += 1;
-            work.program_ms += program_ms;
-            work.system_ms += system_ms;
+        if let Some((name, user_ms, system_ms)) = parse_stat(&stat) {
+            let usage = all.entry(group_name(name)).or_default();
+            usage.threads += 1;
+            usage.user_ms += user_ms;
+            usage.system_ms += system_ms;
         }
     }
     all
 }
 
 /// The name of a thread, and how long it ran: proc_pid_stat(5).
-fn read(stat: &str) -> Option<(&str, u64, u64)> {
+fn parse_stat(stat: &str) -> Option<(&str, u64, u64)> {
     let (_, rest) = stat.split_once('(')?;
     let (name, rest) = rest.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -84,36 +87,36 @@ fn read(stat: &str) -> Option<(&str, u64, u64)> {
 }
 
 /// A name without its number.
-fn family(name: &str) -> String {
-    name.trim_end_matches(|sign: char| sign.is_ascii_digit() || sign == '-')
+fn group_name(name: &str) -> String {
+    name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-')
         .to_owned()
 }
 
 fn describe(
-    before: &BTreeMap<String, Work>,
-    now: &BTreeMap<String, Work>,
+    before: &BTreeMap<String, CpuUsage>,
+    now: &BTreeMap<String, CpuUsage>,
     time: Duration,
 ) -> String {
-    let mut spent: Vec<(&String, Work)> = Vec::new();
-    for (name, work) in now {
+    let mut spent: Vec<(&String, CpuUsage)> = Vec::new();
+    for (name, usage) in now {
         let before = before.get(name).copied().unwrap_or_default();
-        let work = Work {
-            threads: work.threads,
+        let usage = CpuUsage {
+            threads: usage.threads,
             // Some may have ended meanwhile.
-            program_ms: work.program_ms.saturating_sub(before.program_ms),
-            system_ms: work.system_ms.saturating_sub(before.system_ms),
+            user_ms: usage.user_ms.saturating_sub(before.user_ms),
+            system_ms: usage.system_ms.saturating_sub(before.system_ms),
         };
-        spent.push((name, work));
+        spent.push((name, usage));
     }
-    spent.sort_by_key(|(_, work)| std::cmp::Reverse(work.program_ms + work.system_ms));
+    spent.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.user_ms + usage.system_ms));
     let mut text =
         format!("milliseconds of processors in {time:?}\nprogram   system  threads  name\n");
-    for (name, work) in spent {
+    for (name, usage) in spent {
         // To write to a string cannot fail.
         let _ = writeln!(
             text,
             "{:>7}  {:>7}  {:>7}  {name}",
-            work.program_ms, work.system_ms, work.threads
+            usage.user_ms, usage.system_ms, usage.threads
         );
     }
     text
@@ -124,19 +127,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_are_told_by_what_they_worked() {
+    fn reports_thread_groups_sorted_by_cpu_time() {
         let stat = "7 (drive (a)-12) S 1 1 1 0 -1 0 0 0 0 0 25 4 0 0 20 0 1 0 5";
-        assert_eq!(read(stat), Some(("drive (a)-12", 250, 40)));
-        assert_eq!(family("drive (a)-12"), "drive (a)");
-        let work = |program_ms, system_ms| Work {
+        assert_eq!(parse_stat(stat), Some(("drive (a)-12", 250, 40)));
+        assert_eq!(group_name("drive (a)-12"), "drive (a)");
+        let usage = |user_ms, system_ms| CpuUsage {
             threads: 2,
-            program_ms,
+            user_ms,
             system_ms,
         };
-        let of = |a, b| BTreeMap::from([("a".to_owned(), a), ("b".to_owned(), b)]);
+        let sample = |a, b| BTreeMap::from([("a".to_owned(), a), ("b".to_owned(), b)]);
         let text = describe(
-            &of(work(5, 5), work(0, 0)),
-            &of(work(6, 5), work(10, 20)),
+            &sample(usage(5, 5), usage(0, 0)),
+            &sample(usage(6, 5), usage(10, 20)),
             Duration::from_secs(1),
         );
         let lines: Vec<&str> = text.lines().skip(2).collect();
@@ -147,6 +150,6 @@ mod tests {
                 "      1        0        2  a"
             ]
         );
-        assert!(!threads().is_empty());
+        assert!(!sample_threads().is_empty());
     }
 }

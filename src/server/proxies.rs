@@ -8,13 +8,13 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::listen::{Caller, Scheme};
 
-const SCHEME: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Where trusted proxies are. Nobody else's word counts: whoever likes can send such headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Proxies(Vec<Network>);
+pub struct TrustedProxies(Vec<Network>);
 
-impl Proxies {
+impl TrustedProxies {
     /// Reads addresses and networks with commas in between.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let networks = text
@@ -24,16 +24,16 @@ impl Proxies {
     }
 
     fn trusts(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network.has(address))
+        self.0.iter().any(|network| network.contains(address))
     }
 
     /// Whoever called the first proxy that is trusted, and how; the other end of the connection if that is none.
-    pub(crate) fn caller(&self, mut caller: Caller, headers: &HeaderMap) -> Caller {
+    pub(crate) fn resolve_caller(&self, mut caller: Caller, headers: &HeaderMap) -> Caller {
         let from = caller.address.ip().to_canonical();
-        caller.address.set_ip(self.client(from, headers));
+        caller.address.set_ip(self.client_ip(from, headers));
         if self.trusts(from) {
-            let said = headers.get_all(SCHEME).iter().next_back();
-            match said.map(HeaderValue::as_bytes) {
+            let forwarded = headers.get_all(X_FORWARDED_PROTO).iter().next_back();
+            match forwarded.map(HeaderValue::as_bytes) {
                 Some(b"https") => caller.scheme = Scheme::Https,
                 Some(b"http") => caller.scheme = Scheme::Http,
                 _ => {}
@@ -44,16 +44,16 @@ impl Proxies {
 
     /// The address from which a request came to the first proxy that is trusted; `from` if none is, or says nothing.
     /// Each adds whom it heard, so the last word is believed first.
-    fn client(&self, from: IpAddr, headers: &HeaderMap) -> IpAddr {
+    fn client_ip(&self, from: IpAddr, headers: &HeaderMap) -> IpAddr {
         let mut client = from;
         if !self.trusts(client) {
             return client;
         }
-        for before in said(headers).iter().rev() {
-            let Some(before) = address(before) else {
+        for hop in forwarded_hops(headers).iter().rev() {
+            let Some(hop) = parse_address(hop) else {
                 break;
             };
-            client = before;
+            client = hop;
             if !self.trusts(client) {
                 break;
             }
@@ -64,7 +64,7 @@ impl Proxies {
 
 /// The addresses that proxies say, in order. Only the headers of the first kind are read: those that a proxy does not
 /// write itself it may pass on from whoever likes.
-fn said(headers: &HeaderMap) -> Vec<&str> {
+fn forwarded_hops(headers: &HeaderMap) -> Vec<&str> {
     let all = |name: &str| -> Vec<&str> {
         let values = headers.get_all(name).into_iter();
         // What is no text is no address either.
@@ -75,20 +75,20 @@ fn said(headers: &HeaderMap) -> Vec<&str> {
             .collect()
     };
     let kinds = ["x-forwarded-for", "x-real-ip"].map(all);
-    if let Some(said) = kinds.into_iter().find(|said| !said.is_empty()) {
-        return said;
+    if let Some(forwarded) = kinds.into_iter().find(|forwarded| !forwarded.is_empty()) {
+        return forwarded;
     }
     let hops = all(FORWARDED.as_str()).into_iter();
     hops.map(|hop| {
         let mut pairs = hop.split(';').filter_map(|pair| pair.split_once('='));
-        let whom = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case("for"));
-        whom.map_or("", |(_, whom)| whom.trim().trim_matches('"'))
+        let client = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case("for"));
+        client.map_or("", |(_, client)| client.trim().trim_matches('"'))
     })
     .collect()
 }
 
 /// An address as proxies write it: with or without a port, and brackets for version 6.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     let with_port = |text: &str| Some(text.parse::<SocketAddr>().ok()?.ip());
     let bare = text
         .strip_prefix('[')
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     fn client(from: &str, headers: &[(&'static str, &'static str)]) -> String {
-        let proxies = Proxies::parse("10.0.0.0/8, 2001:db8::7").unwrap();
+        let proxies = TrustedProxies::parse("10.0.0.0/8, 2001:db8::7").unwrap();
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             let name = HeaderName::from_static(name);
@@ -110,12 +110,12 @@ mod tests {
         }
         let address = SocketAddr::new(from.parse().unwrap(), 80);
         let scheme = Scheme::Http;
-        let caller = proxies.caller(Caller { address, scheme }, &map);
+        let caller = proxies.resolve_caller(Caller { address, scheme }, &map);
         caller.address.ip().to_string()
     }
 
     #[test]
-    fn only_trusted_proxies_say_for_whom_they_ask() {
+    fn ignores_forwarding_headers_from_untrusted_peers() {
         let forged = [
             ("x-forwarded-for", "1.1.1.1"),
             ("x-real-ip", "1.1.1.1"),
@@ -128,10 +128,10 @@ mod tests {
     }
 
     #[test]
-    fn whether_a_client_came_by_tls_is_asked_of_trusted_proxies() {
-        let proxies = Proxies::parse("10.0.0.0/8").unwrap();
+    fn takes_scheme_only_from_trusted_proxies() {
+        let proxies = TrustedProxies::parse("10.0.0.0/8").unwrap();
         let mut headers = HeaderMap::new();
-        headers.insert(SCHEME, HeaderValue::from_static("https"));
+        headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static("https"));
         for (from, headers, scheme) in [
             ("10.0.0.1:80", &headers, Scheme::Https),
             ("10.0.0.1:80", &HeaderMap::new(), Scheme::Http),
@@ -141,17 +141,21 @@ mod tests {
                 address: from.parse().unwrap(),
                 scheme: Scheme::Http,
             };
-            assert_eq!(proxies.caller(caller, headers).scheme, scheme, "{from}");
+            assert_eq!(
+                proxies.resolve_caller(caller, headers).scheme,
+                scheme,
+                "{from}"
+            );
         }
     }
 
     #[test]
-    fn what_a_client_said_itself_is_not_believed() {
-        let named = |value| client("10.0.0.1", &[("x-forwarded-for", value)]);
-        assert_eq!(named("1.1.1.1, 203.0.113.9"), "203.0.113.9");
-        assert_eq!(named("1.1.1.1, 203.0.113.9, 10.0.0.2"), "203.0.113.9");
-        assert_eq!(named("1.1.1.1, unknown, 10.0.0.2"), "10.0.0.2");
-        assert_eq!(named("10.0.0.3, 10.0.0.2"), "10.0.0.3");
+    fn ignores_hops_supplied_by_the_client() {
+        let client_for = |value| client("10.0.0.1", &[("x-forwarded-for", value)]);
+        assert_eq!(client_for("1.1.1.1, 203.0.113.9"), "203.0.113.9");
+        assert_eq!(client_for("1.1.1.1, 203.0.113.9, 10.0.0.2"), "203.0.113.9");
+        assert_eq!(client_for("1.1.1.1, unknown, 10.0.0.2"), "10.0.0.2");
+        assert_eq!(client_for("10.0.0.3, 10.0.0.2"), "10.0.0.3");
         let lines = [
             ("x-forwarded-for", "1.1.1.1"),
             ("x-forwarded-for", "203.0.113.9"),
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_as_proxies_write_them() {
+    fn parses_forwarded_address_formats() {
         for (name, value, expected) in [
             ("x-forwarded-for", "203.0.113.9:4711", "203.0.113.9"),
             ("x-forwarded-for", "2001:db8::9", "2001:db8::9"),
@@ -183,8 +187,8 @@ mod tests {
         ] {
             assert_eq!(client("10.0.0.1", &[(name, value)]), expected, "{value}");
         }
-        for wrong in ["10.0.0.0/33", "proxy.example", "10.0.0.1,"] {
-            assert_eq!(Proxies::parse(wrong), None, "{wrong}");
+        for invalid in ["10.0.0.0/33", "proxy.example", "10.0.0.1,"] {
+            assert_eq!(TrustedProxies::parse(invalid), None, "{invalid}");
         }
     }
 }

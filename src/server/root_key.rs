@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ledger::{ClusterSecret, Credential, Ledger, State};
-use peer::JoinKey;
+use cluster_state::{ClusterSecret, ClusterState, Credential, State};
+use rpc::JoinKey;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -11,35 +11,35 @@ use crate::node_ca::CaManager;
 
 /// Derives the accepted keys from the cluster secret and the current root credential.
 pub(crate) struct RootKey {
-    ledger: Arc<Ledger>,
+    cluster_state: Arc<ClusterState>,
     ca: Arc<CaManager>,
     /// The key of callers that have the cluster secret. The first rotation of the CA retires it.
-    of_secret: JoinKey,
+    secret_key: JoinKey,
     /// A secret that callers need in addition to the root credential.
-    with: Option<ClusterSecret>,
+    bound_secret: Option<ClusterSecret>,
     /// Caches the last key, because derivation is slow.
-    known: Mutex<Option<(Credential, JoinKey)>>,
+    cached: Mutex<Option<(Credential, JoinKey)>>,
 }
 
 impl RootKey {
     pub(crate) fn new(
-        ledger: Arc<Ledger>,
+        cluster_state: Arc<ClusterState>,
         ca: &Arc<CaManager>,
         secret: &ClusterSecret,
-        with: Option<ClusterSecret>,
+        bound_secret: Option<ClusterSecret>,
     ) -> Self {
         Self {
-            ledger,
+            cluster_state,
             ca: Arc::clone(ca),
-            of_secret: JoinKey::of_cluster_secret(secret.bytes()),
-            with,
-            known: Mutex::new(None),
+            secret_key: JoinKey::from_cluster_secret(secret.bytes()),
+            bound_secret,
+            cached: Mutex::new(None),
         }
     }
 
     /// Returns the keys that a running node accepts.
     pub(crate) async fn accepted(&self) -> Vec<JoinKey> {
-        self.keys_for(self.ledger.view().root.clone()).await
+        self.keys_for(self.cluster_state.view().root.clone()).await
     }
 
     /// Returns the keys that a starting node accepts. `configured` is the credential that it is
@@ -54,7 +54,7 @@ impl RootKey {
     ) -> Vec<JoinKey> {
         let state = self.latest_state();
         let mut keys = self.keys_for(state.root.clone()).await;
-        if state.is_root_newly_configured(self.ledger.node(), configured) {
+        if state.is_root_newly_configured(self.cluster_state.node(), configured) {
             keys.push(key.clone());
         }
         keys
@@ -66,16 +66,17 @@ impl RootKey {
     }
 
     fn latest_state(&self) -> Arc<State> {
-        let view = self.ledger.view();
-        match self.ledger.is_detached() && view.root.is_some() {
+        let view = self.cluster_state.view();
+        match self.cluster_state.is_detached() && view.root.is_some() {
             true => view,
-            false => Arc::new(self.ledger.logged_state()),
+            false => Arc::new(self.cluster_state.logged_state()),
         }
     }
 
     async fn keys_for(&self, root: Option<Credential>) -> Vec<JoinKey> {
-        let is_initial = self.ca.current().is_initial() && self.ledger.view().node_ca.is_initial();
-        let mut keys = Vec::from_iter(is_initial.then(|| self.of_secret.clone()));
+        let is_initial =
+            self.ca.current().is_initial() && self.cluster_state.view().node_ca.is_initial();
+        let mut keys = Vec::from_iter(is_initial.then(|| self.secret_key.clone()));
         if let Some(root) = root {
             keys.extend(self.derive(root).await);
         }
@@ -83,18 +84,20 @@ impl RootKey {
     }
 
     async fn derive(&self, root: Credential) -> Option<JoinKey> {
-        let mut known = self.known.lock().await;
-        if let Some((_, key)) = known.as_ref().filter(|(known, _)| *known == root) {
+        let mut cached = self.cached.lock().await;
+        if let Some((_, key)) = cached.as_ref().filter(|(cached, _)| *cached == root) {
             return Some(key.clone());
         }
-        let from = root.clone();
-        let key = spawn_blocking(move || JoinKey::derive(&from.access_key, &from.secret_key)).await;
+        let credential = root.clone();
+        let key =
+            spawn_blocking(move || JoinKey::derive(&credential.access_key, &credential.secret_key))
+                .await;
         let key = key.ok()?;
-        let key = match &self.with {
+        let key = match &self.bound_secret {
             Some(secret) => key.bound_to(secret.bytes()),
             None => key,
         };
-        *known = Some((root, key.clone()));
+        *cached = Some((root, key.clone()));
         Some(key)
     }
 }

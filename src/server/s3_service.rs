@@ -4,35 +4,35 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use access::Served;
 use bytes::Bytes;
 use http::{Extensions, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use s3::{AnswerBody, Door};
+use iam::RequestInfo;
+use s3_api::{ResponseBody, S3Handler};
 use tokio::sync::watch;
 
-use crate::administration::known;
+use crate::admin_router::iam_caller;
+use crate::client_load::ClientLoadGuard;
 use crate::config::Limits;
-use crate::demand::UnderWay;
 use crate::listen::{Caller, Service};
 use crate::metrics::Metrics;
 
 /// Requests served at once, where nobody says otherwise: one for so many bytes of memory, of which a slow download holds a
 /// quarter, and between these bounds.
-const MEMORY_A_REQUEST: u64 = 8 << 20;
+const MEMORY_PER_REQUEST: u64 = 8 << 20;
 const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
 
 /// Returns the default number of request slots for a process that may use `memory` bytes.
 pub(crate) fn default_slots(memory: u64) -> usize {
-    let slots = usize::try_from(memory / MEMORY_A_REQUEST).unwrap_or(usize::MAX);
+    let slots = usize::try_from(memory / MEMORY_PER_REQUEST).unwrap_or(usize::MAX);
     slots.clamp(REQUESTS_MIN, REQUESTS_MAX)
 }
 
 /// Passes requests to the S3 handler, which acquires a slot once it has identified the caller.
 pub(crate) struct S3Service {
-    door: Arc<Door>,
+    handler: Arc<S3Handler>,
     metrics: Arc<Metrics>,
     /// Whether requests have to wait until an operator lets them.
     frozen: watch::Receiver<bool>,
@@ -40,7 +40,7 @@ pub(crate) struct S3Service {
 
 impl S3Service {
     pub(crate) fn new(
-        door: Door,
+        handler: S3Handler,
         metrics: Arc<Metrics>,
         default_slots: usize,
         limits: &Limits,
@@ -49,9 +49,9 @@ impl S3Service {
         let slots = limits.requests_max.unwrap_or(default_slots);
         metrics
             .admission
-            .set_request_limit(slots, limits.request_wait);
+            .set_request_limit(slots, limits.queue_timeout);
         Self {
-            door: Arc::new(door),
+            handler: Arc::new(handler),
             metrics,
             frozen,
         }
@@ -59,42 +59,42 @@ impl S3Service {
 }
 
 impl Service for S3Service {
-    type Body = Admitted;
+    type Body = TrackedBody;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Admitted> {
-        let caller = known(caller);
+    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<TrackedBody> {
+        let caller = iam_caller(caller);
         if *self.frozen.borrow() {
             // Whoever can let them go on lives as long as the process.
             let _ = self.frozen.clone().wait_for(|frozen| !frozen).await;
         }
-        let demand = self.metrics.demand.begin();
-        let response = self.door.call(request, caller).await;
+        let load = self.metrics.demand.track_request();
+        let response = self.handler.call(request, caller).await;
         let operation = operation(response.extensions());
-        response.map(|body| Admitted {
+        response.map(|body| TrackedBody {
             body,
             operation,
             metrics: Arc::clone(&self.metrics),
-            _demand: demand,
+            _load: load,
         })
     }
 }
 
 /// Which operation, such as `PutObject`, an answer of the door belongs to.
-pub(crate) fn operation(answer: &Extensions) -> Option<&'static str> {
-    answer.get::<Served>()?.operation
+pub(crate) fn operation(extensions: &Extensions) -> Option<&'static str> {
+    extensions.get::<RequestInfo>()?.operation
 }
 
 /// A response body that counts as client demand until it ends.
-pub(crate) struct Admitted {
-    body: AnswerBody,
+pub(crate) struct TrackedBody {
+    body: ResponseBody,
     operation: Option<&'static str>,
     metrics: Arc<Metrics>,
-    _demand: UnderWay,
+    _load: ClientLoadGuard,
 }
 
-impl Body for Admitted {
+impl Body for TrackedBody {
     type Data = Bytes;
-    type Error = <AnswerBody as Body>::Error;
+    type Error = <ResponseBody as Body>::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
@@ -102,7 +102,7 @@ impl Body for Admitted {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         if let (Poll::Ready(Some(Err(_))), Some(operation)) = (&polled, self.operation) {
-            self.metrics.broke_off(operation);
+            self.metrics.record_aborted_response(operation);
         }
         polled
     }

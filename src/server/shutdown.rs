@@ -8,33 +8,33 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use admin::ServiceAction;
+use admin_api::ServiceAction;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
 
 /// By what operators hold this node up, or end it.
 #[derive(Default)]
-pub(crate) struct Reins {
+pub(crate) struct ServiceControl {
     stop: Notify,
-    again: AtomicBool,
+    restart: AtomicBool,
     /// Whether a signal or an operator has requested a stop. It overrides `recovering`.
     stopping: AtomicBool,
     /// Whether the server itself has requested a restart.
     recovering: AtomicBool,
     frozen: watch::Sender<bool>,
     /// Held while this node restarts the others.
-    pub(crate) rolls: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) rolling_restart: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Reins {
+impl ServiceControl {
     /// Does what an operator wants with this node.
-    pub(crate) fn pull(&self, wanted: ServiceAction) {
-        match wanted {
+    pub(crate) fn apply(&self, action: ServiceAction) {
+        match action {
             ServiceAction::Freeze => drop(self.frozen.send_replace(true)),
             ServiceAction::Unfreeze => drop(self.frozen.send_replace(false)),
             ServiceAction::Restart | ServiceAction::Stop => {
-                self.again
-                    .store(wanted == ServiceAction::Restart, Ordering::Relaxed);
+                self.restart
+                    .store(action == ServiceAction::Restart, Ordering::Relaxed);
                 self.stopping.store(true, Ordering::Relaxed);
                 self.stop.notify_one();
             }
@@ -55,29 +55,29 @@ impl Reins {
     }
 
     /// Whether the process is to begin anew when it has ended.
-    pub(crate) fn again(&self) -> bool {
-        self.again.load(Ordering::Relaxed)
+    pub(crate) fn should_restart(&self) -> bool {
+        self.restart.load(Ordering::Relaxed)
             || self.recovering.load(Ordering::Relaxed) && !self.stopping.load(Ordering::Relaxed)
     }
 }
 
 /// Begins anew with the program as it is on the disk now, and the arguments of this process. Returns only if that fails.
-pub(crate) fn again(program: &Path) -> io::Error {
+pub(crate) fn reexec(program: &Path) -> io::Error {
     Command::new(program).args(args_os().skip(1)).exec()
 }
 
 /// Listens for SIGTERM and SIGINT from the moment of its making, and for operators.
-pub(crate) struct Stop {
-    reins: Arc<Reins>,
+pub(crate) struct StopSignals {
+    control: Arc<ServiceControl>,
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Stop {
+impl StopSignals {
     /// Takes the signals over.
-    pub(crate) fn listen(reins: &Arc<Reins>) -> io::Result<Self> {
+    pub(crate) fn listen(control: &Arc<ServiceControl>) -> io::Result<Self> {
         Ok(Self {
-            reins: Arc::clone(reins),
+            control: Arc::clone(control),
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
         })
@@ -94,12 +94,12 @@ impl Stop {
         self.next().await;
         tracing::info!("stopping: finishing the requests in flight");
         draining.send_replace(true);
-        let impatient = tokio::select! {
+        let forced = tokio::select! {
             () = leave => false,
             () = self.next() => true,
         };
         stop.send_replace(true);
-        if !impatient {
+        if !forced {
             self.next().await;
         }
         tracing::warn!("stopping at once");
@@ -110,9 +110,9 @@ impl Stop {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
-            () = self.reins.stop.notified() => return,
+            () = self.control.stop.notified() => return,
         }
-        self.reins.stopping.store(true, Ordering::Relaxed);
+        self.control.stopping.store(true, Ordering::Relaxed);
     }
 }
 

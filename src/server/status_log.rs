@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Policy;
-use ledger::State;
-use members::Member;
+use cluster_state::State;
+use membership::Member;
 use tokio::time::{Instant, sleep};
 
-use crate::colleagues::Colleagues;
-use crate::front::Node;
 use crate::health::{HealthView, Phase, SetHealth, WriteBlocker};
-use crate::this_node::ThisNode;
+use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
+use crate::router::MonitoredNode;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls before healing counts as complete: gossip lags by a second or two.
@@ -28,8 +28,8 @@ struct StatusLog {
 }
 
 /// Runs until the node begins to shut down.
-pub(crate) async fn run(node: Arc<ThisNode>) {
-    let state = node.ledger.view();
+pub(crate) async fn run(node: Arc<LocalNode>) {
+    let state = node.cluster_state.view();
     tokio::task::spawn_blocking(move || log_invalid_policies(&state));
     let mut log = StatusLog {
         offline_since: BTreeMap::new(),
@@ -43,11 +43,11 @@ pub(crate) async fn run(node: Arc<ThisNode>) {
             return;
         }
         let live: Vec<Member> = node
-            .colleagues
+            .admin_client
             .iter()
-            .flat_map(Colleagues::others)
+            .flat_map(NodeAdminClient::live_peers)
             .collect();
-        log.update_nodes(node.ledger.others(), &live);
+        log.update_nodes(node.cluster_state.peers(), &live);
         log.update_writes(health.write_blocker());
         log.update_healing(&health, node.is_healed(&live));
     }
@@ -56,7 +56,7 @@ pub(crate) async fn run(node: Arc<ThisNode>) {
 /// Logs the IAM policies that an earlier build accepted and that an import would now reject.
 fn log_invalid_policies(state: &State) {
     for (policy, stored) in state.identities.policies.iter() {
-        if let Err(reason) = Policy::validate_for_identity(&stored.text.unpack()) {
+        if let Err(reason) = Policy::validate_for_identity(&stored.text.decompress()) {
             tracing::warn!(policy, %reason, "stored policy is no longer valid; replace it");
         }
     }
@@ -71,7 +71,7 @@ impl StatusLog {
                     tracing::warn!("node {address} is offline");
                     self.offline_since.insert(node, Instant::now());
                 }
-                (Some(member), Some(since)) if member.facts.serves => {
+                (Some(member), Some(since)) if member.status.ready => {
                     let offline_seconds = since.elapsed().as_secs();
                     tracing::info!(offline_seconds, "node {address} is back online");
                     self.offline_since.remove(&node);

@@ -10,7 +10,7 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{Layer, fmt};
 
 use crate::config::{LogFormat, Output};
-use crate::journal::{Journal, Scribe};
+use crate::log_buffer::{LogBuffer, LogBufferLayer};
 
 /// Why logs cannot be had as asked for.
 #[derive(Debug, thiserror::Error)]
@@ -25,11 +25,11 @@ pub enum Error {
     },
     /// Somebody else has set up logs in this process.
     #[error(transparent)]
-    Taken(#[from] TryInitError),
+    AlreadyInitialized(#[from] TryInitError),
 }
 
 /// Sets up logs for the whole process, once. What is printed is in the journal, too, but for lines for debugging.
-pub(crate) fn start(output: &Output, journal: &Arc<Journal>) -> Result<(), Error> {
+pub(crate) fn start(output: &Output, log_buffer: &Arc<LogBuffer>) -> Result<(), Error> {
     let filter = filter(&output.filter)?;
     let logs = match output.format {
         LogFormat::Human => {
@@ -42,31 +42,31 @@ pub(crate) fn start(output: &Output, journal: &Arc<Journal>) -> Result<(), Error
             .with_writer(stderr)
             .boxed(),
     };
-    let scribe = Scribe(Arc::clone(journal)).with_filter(filter.clone());
-    let all = registry().with(logs.with_filter(filter)).with(scribe);
-    Ok(all.try_init()?)
+    let buffer_layer = LogBufferLayer(Arc::clone(log_buffer)).with_filter(filter.clone());
+    let subscriber = registry().with(logs.with_filter(filter)).with(buffer_layer);
+    Ok(subscriber.try_init()?)
 }
 
 fn filter(text: &str) -> Result<Targets, Error> {
-    let wrong = |reason: String| Error::Filter {
+    let invalid = |reason: String| Error::Filter {
         filter: text.to_owned(),
         reason,
     };
     // A bare word that is no level would count as a target, and so hide everything else.
     let mut words = text.split(',').filter(|part| !part.contains('='));
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
-        return Err(wrong(format!("{word:?} is no level")));
+        return Err(invalid(format!("{word:?} is no level")));
     }
-    let asked: Targets = text
+    let targets: Targets = text
         .parse()
-        .map_err(|reason: ParseError| wrong(reason.to_string()))?;
+        .map_err(|reason: ParseError| invalid(reason.to_string()))?;
     // openraft logs errors for routine events such as shutdown. `Ledger` logs the fatal ones.
-    let asked = match asked.iter().any(|(target, _)| target == "openraft") {
-        true => asked,
-        false => asked.with_target("openraft", LevelFilter::OFF),
+    let targets = match targets.iter().any(|(target, _)| target == "openraft") {
+        true => targets,
+        false => targets.with_target("openraft", LevelFilter::OFF),
     };
     // Whichever lines are logged, they name their request.
-    Ok(asked.with_target("access::request", LevelFilter::ERROR))
+    Ok(targets.with_target("iam::request", LevelFilter::ERROR))
 }
 
 #[cfg(test)]

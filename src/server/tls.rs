@@ -1,12 +1,12 @@
 //! TLS for clients: which certificate for which name, and how it changes while the server runs.
 
 mod acme;
-mod authority;
+mod auto;
+mod ca;
 pub(crate) mod command;
 mod details;
 mod files;
 mod key;
-mod own;
 mod trust;
 
 use std::io;
@@ -26,17 +26,17 @@ use tokio::time::interval;
 use types::Timestamp;
 
 use crate::config::{CertificateFiles, Secret, Tls};
-use crate::listen::Entrance;
+use crate::listen::AlpnHandler;
 use acme::Renewer;
-pub(crate) use files::Pair;
-use files::{Stamp, pairs_below};
-pub(crate) use trust::{client_config, client_config_with};
-use trust::{client_verifier, is_for};
+pub(crate) use files::CertPair;
+use files::{FileStamp, pairs_in_subdirs};
+pub(crate) use trust::{client_config, client_config_with_cert};
+use trust::{client_verifier, covers_name};
 
 /// How often certificate files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How many looks lie between two checks that a certificate of our own is good for long enough.
-const LOOKS_PER_CHECK: u32 = 360;
+const POLLS_PER_RENEWAL_CHECK: u32 = 360;
 
 /// Certificates that cannot be had.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// What `sarsen certs` finds wrong with a file that it can read.
     #[error("{}: {problem}", .path.display())]
-    Unfit {
+    Invalid {
         /// Which.
         path: PathBuf,
         /// What.
@@ -85,10 +85,10 @@ pub enum Error {
     },
     /// A certificate of our own could not be made.
     #[error("cannot make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// What clients show could not be looked at.
     #[error("cannot check client certificates by {places:?}: {reason}")]
-    Clients {
+    ClientVerifier {
         /// Where authorities should be.
         places: Vec<PathBuf>,
         /// Why.
@@ -123,11 +123,11 @@ pub(crate) struct Certificates {
 #[derive(Debug)]
 enum Source {
     Files {
-        main: Pair,
-        others: Option<PathBuf>,
+        main: CertPair,
+        extra_certs_dir: Option<PathBuf>,
         password: Option<Secret>,
     },
-    Own {
+    Generated {
         directory: PathBuf,
         names: Vec<String>,
         /// Its certificate goes first, once there is one.
@@ -138,15 +138,15 @@ enum Source {
 #[derive(Debug, Clone)]
 struct State {
     /// The pairs that are used, the main one first.
-    held: Vec<Held>,
+    loaded: Vec<LoadedCert>,
     /// Files that were complained about: once is enough.
-    refused: Vec<(Pair, Stamp)>,
+    rejected: Vec<(CertPair, FileStamp)>,
 }
 
 /// A pair as it was when it last was good.
 #[derive(Debug, Clone)]
-struct Held {
-    seen: (Pair, Stamp),
+struct LoadedCert {
+    origin: (CertPair, FileStamp),
     key: Arc<CertifiedKey>,
     expiry: Timestamp,
 }
@@ -155,9 +155,9 @@ impl Certificates {
     /// Reads what the configuration names, or makes it; none for plain HTTP. `interfaces` are the
     /// addresses of this machine.
     pub(crate) fn load(tls: &Tls, interfaces: &[IpAddr]) -> Result<Option<Arc<Self>>, Error> {
-        let own = |directory: &Path, acme| Source::Own {
+        let generated = |directory: &Path, acme| Source::Generated {
             directory: directory.to_owned(),
-            names: own::machine_names(interfaces),
+            names: auto::machine_names(interfaces),
             acme,
         };
         let source = match tls {
@@ -165,24 +165,24 @@ impl Certificates {
             Tls::Files(CertificateFiles {
                 certificate,
                 private_key,
-                others,
+                extra_certs_dir,
                 password,
             }) => {
                 let (certificate, private_key) = (certificate.clone(), private_key.clone());
                 Source::Files {
-                    main: Pair {
+                    main: CertPair {
                         certificate,
                         private_key,
                     },
-                    others: others.clone(),
+                    extra_certs_dir: extra_certs_dir.clone(),
                     password: password.clone(),
                 }
             }
-            Tls::Auto(directory) => own(directory, None),
-            Tls::Acme(acme) => own(&acme.certs_dir, Some(Arc::new(Renewer::new(acme)))),
+            Tls::Auto(directory) => generated(directory, None),
+            Tls::Acme(acme) => generated(&acme.certs_dir, Some(Arc::new(Renewer::new(acme)))),
         };
         source.prepare()?;
-        let held = source
+        let loaded = source
             .pairs()?
             .into_iter()
             .map(|pair| source.read(&pair))
@@ -190,31 +190,31 @@ impl Certificates {
         Ok(Some(Arc::new(Self {
             source,
             state: RwLock::new(State {
-                held,
-                refused: Vec::new(),
+                loaded,
+                rejected: Vec::new(),
             }),
         })))
     }
 
     /// The file that clients have to trust, if the certificates are our own.
-    pub(crate) fn own_authority(&self) -> Option<PathBuf> {
+    pub(crate) fn generated_ca_path(&self) -> Option<PathBuf> {
         match &self.source {
-            Source::Files { .. } | Source::Own { acme: Some(_), .. } => None,
-            Source::Own { directory, .. } => Some(own::authority_path(directory)),
+            Source::Files { .. } | Source::Generated { acme: Some(_), .. } => None,
+            Source::Generated { directory, .. } => Some(auto::ca_cert_path(directory)),
         }
     }
 
     /// When the first of them expires. One that an ACME server has yet to issue counts as long expired, so that alerts go off.
     pub(crate) fn expiry(&self) -> Timestamp {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        let is_held = |pair: Pair| state.held.iter().any(|held| held.seen.0 == pair);
-        let complete = self.source.acme().is_none_or(|acme| is_held(acme.pair()));
-        let first = state.held.iter().map(|held| held.expiry).min();
+        let is_loaded = |pair: CertPair| state.loaded.iter().any(|loaded| loaded.origin.0 == pair);
+        let complete = self.source.acme().is_none_or(|acme| is_loaded(acme.pair()));
+        let first = state.loaded.iter().map(|loaded| loaded.expiry).min();
         first.filter(|_| complete).unwrap_or_default()
     }
 
     /// Where an ACME server finds the responses to its challenges, if one is asked.
-    pub(crate) fn entrance(&self) -> Option<Arc<dyn Entrance>> {
+    pub(crate) fn acme_handler(&self) -> Option<Arc<dyn AlpnHandler>> {
         Some(Arc::new(self.source.acme()?.challenges.clone()))
     }
 
@@ -222,7 +222,7 @@ impl Certificates {
     /// places, if there are any.
     pub(crate) fn server_config(
         self: &Arc<Self>,
-        client_authorities: &[PathBuf],
+        client_ca_paths: &[PathBuf],
     ) -> Result<ServerConfig, Error> {
         let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
         let builder = builder
@@ -230,7 +230,7 @@ impl Certificates {
             .map_err(Error::Setup)?;
         let resolver: Arc<Self> = Arc::clone(self);
         let mut config = builder
-            .with_client_cert_verifier(client_verifier(client_authorities)?)
+            .with_client_cert_verifier(client_verifier(client_ca_paths)?)
             .with_cert_resolver(resolver);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         config.ticketer = Ticketer::new().map_err(Error::Setup)?;
@@ -250,39 +250,43 @@ impl Certificates {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let mut after = State {
-            held: Vec::new(),
-            refused: Vec::new(),
+            loaded: Vec::new(),
+            rejected: Vec::new(),
         };
-        let mut taken = 0;
+        let mut reloaded = 0;
         let mut errors = Vec::new();
         for pair in pairs {
-            let seen = (pair.clone(), pair.stamp());
-            let old = before.held.iter().find(|held| held.seen.0 == pair).cloned();
-            let complained = before.refused.contains(&seen);
-            if complained || old.as_ref().is_some_and(|old| old.seen == seen) {
-                after.held.extend(old);
-                after.refused.extend(Some(seen).filter(|_| complained));
+            let origin = (pair.clone(), pair.stamp());
+            let old = before
+                .loaded
+                .iter()
+                .find(|loaded| loaded.origin.0 == pair)
+                .cloned();
+            let was_rejected = before.rejected.contains(&origin);
+            if was_rejected || old.as_ref().is_some_and(|old| old.origin == origin) {
+                after.loaded.extend(old);
+                after.rejected.extend(Some(origin).filter(|_| was_rejected));
                 continue;
             }
             match self.source.read(&pair) {
-                Ok(held) => {
-                    taken += 1;
-                    after.held.push(held);
+                Ok(loaded) => {
+                    reloaded += 1;
+                    after.loaded.push(loaded);
                 }
                 Err(error) => {
                     errors.push(error);
-                    after.held.extend(old);
-                    after.refused.push(seen);
+                    after.loaded.extend(old);
+                    after.rejected.push(origin);
                 }
             }
         }
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = after;
-        (taken, errors)
+        (reloaded, errors)
     }
 
     /// Refreshes from time to time and at each hangup signal, for ever.
-    pub(crate) async fn keep_fresh(self: Arc<Self>, mut hangups: Signal) {
-        let mut looks = interval(LOOK_EVERY);
+    pub(crate) async fn run_reload_loop(self: Arc<Self>, mut hangups: Signal) {
+        let mut ticks = interval(POLL_INTERVAL);
         let mut count = 0u32;
         let renewed = Arc::new(Notify::new());
         if let Some(acme) = self.source.acme() {
@@ -290,7 +294,7 @@ impl Certificates {
         }
         loop {
             tokio::select! {
-                _ = looks.tick() => {}
+                _ = ticks.tick() => {}
                 () = renewed.notified() => {}
                 _ = hangups.recv() => {
                     if let Some(acme) = self.source.acme() {
@@ -300,45 +304,45 @@ impl Certificates {
             }
             count = count.wrapping_add(1);
             let this = Arc::clone(&self);
-            let look = spawn_blocking(move || {
-                if count.is_multiple_of(LOOKS_PER_CHECK)
+            let task = spawn_blocking(move || {
+                if count.is_multiple_of(POLLS_PER_RENEWAL_CHECK)
                     && let Err(error) = this.source.prepare()
                 {
                     tracing::error!(%error, "a certificate could not be renewed");
                 }
                 this.refresh()
             });
-            let Ok((taken, refused)) = look.await else {
+            let Ok((reloaded, errors)) = task.await else {
                 continue;
             };
-            for error in refused {
+            for error in errors {
                 tracing::error!(%error, "a certificate was refused; the old one stays");
             }
-            if taken > 0 {
-                tracing::info!(taken, "certificates were read again");
+            if reloaded > 0 {
+                tracing::info!(reloaded, "certificates were read again");
             }
         }
     }
 
     /// The certificate for a name: the first that is valid for it, or else the main one.
-    fn choose(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
+    fn select(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        let fits = |held: &&Held| {
-            let both = held.key.cert.first().zip(name);
-            both.is_some_and(|(certificate, name)| is_for(certificate, name))
+        let is_match = |loaded: &&LoadedCert| {
+            let both = loaded.key.cert.first().zip(name);
+            both.is_some_and(|(certificate, name)| covers_name(certificate, name))
         };
         state
-            .held
+            .loaded
             .iter()
-            .find(fits)
-            .or_else(|| state.held.first())
-            .map(|held| Arc::clone(&held.key))
+            .find(is_match)
+            .or_else(|| state.loaded.first())
+            .map(|loaded| Arc::clone(&loaded.key))
     }
 }
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.choose(hello.server_name())
+        self.select(hello.server_name())
     }
 }
 
@@ -346,19 +350,19 @@ impl Source {
     fn acme(&self) -> Option<&Arc<Renewer>> {
         match self {
             Self::Files { .. } => None,
-            Self::Own { acme, .. } => acme.as_ref(),
+            Self::Generated { acme, .. } => acme.as_ref(),
         }
     }
 
-    fn read(&self, pair: &Pair) -> Result<Held, Error> {
+    fn read(&self, pair: &CertPair) -> Result<LoadedCert, Error> {
         let password = match self {
             Self::Files { password, .. } => password.as_ref(),
-            Self::Own { .. } => None,
+            Self::Generated { .. } => None,
         };
-        let seen = (pair.clone(), pair.stamp());
+        let origin = (pair.clone(), pair.stamp());
         let (key, details) = pair.read(password)?;
-        Ok(Held {
-            seen,
+        Ok(LoadedCert {
+            origin,
             key: Arc::new(key),
             expiry: details::timestamp(details.not_after),
         })
@@ -368,26 +372,30 @@ impl Source {
     fn prepare(&self) -> Result<(), Error> {
         match self {
             Self::Files { .. } => Ok(()),
-            Self::Own {
+            Self::Generated {
                 directory, names, ..
-            } => own::ensure(directory, names, SystemTime::now()),
+            } => auto::ensure(directory, names, SystemTime::now()),
         }
     }
 
     /// The pairs that are there now, the main one first.
-    fn pairs(&self) -> Result<Vec<Pair>, Error> {
+    fn pairs(&self) -> Result<Vec<CertPair>, Error> {
         match self {
-            Self::Files { main, others, .. } => {
+            Self::Files {
+                main,
+                extra_certs_dir,
+                ..
+            } => {
                 let mut pairs = vec![main.clone()];
-                if let Some(directory) = others {
-                    pairs.extend(pairs_below(directory)?);
+                if let Some(directory) = extra_certs_dir {
+                    pairs.extend(pairs_in_subdirs(directory)?);
                 }
                 Ok(pairs)
             }
-            Self::Own { directory, .. } => {
+            Self::Generated { directory, .. } => {
                 let issued = self.acme().map(|acme| acme.pair());
                 let issued = issued.filter(|pair| pair.certificate.exists());
-                Ok(issued.into_iter().chain([own::leaf(directory)]).collect())
+                Ok(issued.into_iter().chain([auto::leaf(directory)]).collect())
             }
         }
     }

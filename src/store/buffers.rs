@@ -16,9 +16,9 @@ use crate::error::{Cause, Error};
 
 /// How many buffers there may be. One holds a block with its parity, 2 MiB at two data and two
 /// parity shards.
-const BUFFERS_MAX: usize = 56;
+const MAX_BUFFERS: usize = 56;
 /// How many of them are kept while nobody needs them: more than half were needed in a rush only.
-const FREE_MAX: usize = 24;
+const MAX_IDLE_BUFFERS: usize = 24;
 /// Buffers begin at a multiple of this, so that drives can write from them past the page cache.
 pub(crate) const ALIGNMENT: usize = 4096;
 /// A huge page, as x86-64 and most of ARM have it.
@@ -36,47 +36,47 @@ impl BufferPool {
     pub(crate) fn new() -> Self {
         Self {
             free: Arc::new(Mutex::new(Vec::new())),
-            permits: Arc::new(Semaphore::new(BUFFERS_MAX)),
+            permits: Arc::new(Semaphore::new(MAX_BUFFERS)),
         }
     }
 
     /// A buffer of `len` bytes of undefined (but initialised) content, once there is one.
-    pub(crate) async fn take(&self, len: usize) -> Result<Buffer, Error> {
+    pub(crate) async fn acquire(&self, len: usize) -> Result<Buffer, Error> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.map_err(|_| Error::Unavailable(Cause::ShuttingDown))?;
-        let kept = self.free.lock().pop().filter(|kept| kept.len() >= len);
-        let pages = match kept {
-            Some(kept) => kept,
-            None => map(len).map_err(|_| Error::Unavailable(Cause::OutOfMemory))?,
+        let reused = self.free.lock().pop().filter(|reused| reused.len() >= len);
+        let pages = match reused {
+            Some(reused) => reused,
+            None => map_pages(len).map_err(|_| Error::Unavailable(Cause::OutOfMemory))?,
         };
         Ok(Buffer {
             memory: Memory::Pages(pages),
             len,
-            home: Some((Arc::clone(&self.free), permit)),
+            pool_slot: Some((Arc::clone(&self.free), permit)),
         })
     }
 }
 
 /// At least `len` bytes of zeros, which take memory once they are written.
-fn map(len: usize) -> io::Result<MmapMut> {
+fn map_pages(len: usize) -> io::Result<MmapMut> {
     let pages = MmapMut::map_anon(len.next_multiple_of(HUGE_PAGE_LEN))?;
     // Not a last page that is mostly unused: of two megabytes and a bit, the bit would take two more.
     // What says no to the advice has small pages, which are as good.
-    let whole = (len + HUGE_PAGE_LEN / 2) / HUGE_PAGE_LEN * HUGE_PAGE_LEN;
-    if whole > 0 {
-        let _ = pages.advise_range(Advice::HugePage, 0, whole);
+    let huge_len = (len + HUGE_PAGE_LEN / 2) / HUGE_PAGE_LEN * HUGE_PAGE_LEN;
+    if huge_len > 0 {
+        let _ = pages.advise_range(Advice::HugePage, 0, huge_len);
     }
     Ok(pages)
 }
 
-type Home = (Arc<Mutex<Vec<MmapMut>>>, OwnedSemaphorePermit);
+type PoolSlot = (Arc<Mutex<Vec<MmapMut>>>, OwnedSemaphorePermit);
 
 /// A buffer on loan; it goes home when the last view of it is gone.
 pub(crate) struct Buffer {
     memory: Memory,
     /// What was asked for: the memory may be longer.
     len: usize,
-    home: Option<Home>,
+    pool_slot: Option<PoolSlot>,
 }
 
 enum Memory {
@@ -86,26 +86,29 @@ enum Memory {
 
 impl Buffer {
     /// A buffer of its own, for a small object: not worth a turn in the pool.
-    pub(crate) fn small(len: usize) -> Self {
+    pub(crate) fn unpooled(len: usize) -> Self {
         Self {
             memory: Memory::Heap(vec![0; len]),
             len,
-            home: None,
+            pool_slot: None,
         }
     }
 
     /// Whether others wait for this buffer, or the next one would.
-    pub(crate) fn is_wanted(&self) -> bool {
-        let pool = self.home.as_ref().map(|(_, permit)| permit.semaphore());
+    pub(crate) fn is_pool_exhausted(&self) -> bool {
+        let pool = self
+            .pool_slot
+            .as_ref()
+            .map(|(_, permit)| permit.semaphore());
         pool.is_some_and(|permits| permits.available_permits() == 0)
     }
 
     /// Goes on in memory of its own with its first `len` bytes, and sends the pool's home.
-    pub(crate) fn leave(&mut self, len: usize) {
-        let mut own = Self::small(self.len);
-        let kept = own.as_mut().iter_mut().zip(self.as_mut());
-        kept.take(len).for_each(|(own, lent)| *own = *lent);
-        *self = own;
+    pub(crate) fn move_to_heap(&mut self, len: usize) {
+        let mut heap = Self::unpooled(self.len);
+        let pairs = heap.as_mut().iter_mut().zip(self.as_mut());
+        pairs.take(len).for_each(|(heap, pooled)| *heap = *pooled);
+        *self = heap;
     }
 
     /// The bytes.
@@ -139,10 +142,10 @@ impl AsRef<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let memory = std::mem::replace(&mut self.memory, Memory::Heap(Vec::new()));
-        if let (Some((home, permit)), Memory::Pages(pages)) = (self.home.take(), memory) {
-            let mut free = home.lock();
+        if let (Some((free_list, permit)), Memory::Pages(pages)) = (self.pool_slot.take(), memory) {
+            let mut free = free_list.lock();
             // What is too much is given back outside the lock.
-            let _too_much = if free.len() < FREE_MAX {
+            let _surplus = if free.len() < MAX_IDLE_BUFFERS {
                 free.push(pages);
                 None
             } else {
@@ -161,7 +164,7 @@ mod tests {
     #[tokio::test]
     async fn buffers_are_reused_and_bounded() {
         let pool = BufferPool::new();
-        let first = pool.take(100).await.unwrap().freeze();
+        let first = pool.acquire(100).await.unwrap().freeze();
         assert!(first.as_ptr().addr().is_multiple_of(ALIGNMENT));
         let view = first.slice(10..20);
         drop(first);
@@ -169,12 +172,12 @@ mod tests {
         drop(view);
         assert_eq!(pool.free.lock().len(), 1);
         let mut held = Vec::new();
-        for _ in 0..BUFFERS_MAX {
-            held.push(pool.take(8).await.unwrap());
+        for _ in 0..MAX_BUFFERS {
+            held.push(pool.acquire(8).await.unwrap());
         }
         assert_eq!(pool.permits.available_permits(), 0);
         assert!(pool.free.lock().is_empty());
         drop(held);
-        assert_eq!(pool.free.lock().len(), FREE_MAX);
+        assert_eq!(pool.free.lock().len(), MAX_IDLE_BUFFERS);
     }
 }

@@ -7,51 +7,55 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Commit, Committed, Register, Row};
+use drive::{Commit, Committed, Record, RecordKey};
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
-use quorum::{Places, Rule, Tally, Verdict, is_write_quorum, left_out};
+use quorum::{
+    CommitTally, DriveMask, ProtocolRule, TallyStatus, is_rule_disabled, is_write_quorum,
+};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, timeout};
-use types::{Head, Kind, Order, Placed, StorageClass, VersionId, WriteSet};
+use types::{
+    DataLocation, RecordHeader, RecordKind, SequenceNumber, StorageClass, VersionId, WriteSet,
+};
 
-use crate::answers::{Answer, Answers};
-use crate::binding::bind;
 use crate::error::{Cause, Error};
-use crate::gates::Pass;
-use crate::heal::Depth;
-use crate::holder::Lease;
-use crate::inline::Whose;
-use crate::reshape::{is_due, reencode};
-use crate::rewrite::{extent_of, rewrite_file};
+use crate::heal::HealDepth;
+use crate::inline::KeyRef;
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::Lease;
+use crate::reencode::{needs_reencoding, reencode};
+use crate::responses::{IndexedResponse, PendingResponses};
+use crate::rewrite::{first_extent, rebuild_shard_files};
 use crate::set::ErasureSet;
+use crate::version_mac::attach_mac;
 use crate::write_set::STALL_TIMEOUT;
 
 /// How long a client waits for W before it hears 503. The commit goes on.
-const CLIENT_WAIT: Duration = Duration::from_secs(20);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it is tried again within that, where too few drives took it: drives that just went are known
 /// to be gone a second later.
-const SHORT_WAIT: Duration = Duration::from_secs(4);
+const RETRY_WINDOW: Duration = Duration::from_secs(4);
 /// How long news of other nodes' drives may take.
-const NEWS_WAIT: Duration = Duration::from_secs(1);
-const NEWS_STEP: Duration = Duration::from_millis(20);
+const DRIVE_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+const DRIVE_STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Between two attempts on the drives that refused.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What a write ends with that was ordered, and may be on some drives, when another holder took the
 /// slot: that one's first touch decides.
-const CUT_OFF: Error = Error::Unavailable(Cause::FencedDuringCommit);
+const LEASE_LOST_DURING_COMMIT: Error = Error::Unavailable(Cause::FencedDuringCommit);
 
 /// What a commit carries for the drives.
 #[derive(Clone)]
-pub(crate) struct Parcel {
-    pub(crate) register: Arc<Register>,
-    pub(crate) row: Arc<Row>,
+pub(crate) struct CommitPayload {
+    pub(crate) record_key: Arc<RecordKey>,
+    pub(crate) record: Arc<Record>,
     /// The frame of each place, for inline rows.
     pub(crate) inline: Vec<Option<Bytes>>,
     /// The places that have the shard files that the row names, if it takes any to commit it. The
     /// others get theirs when the commit does not come to its end without them, or by heal.
-    pub(crate) ready: Places,
+    pub(crate) ready: DriveMask,
 }
 
 impl ErasureSet {
@@ -60,234 +64,257 @@ impl ErasureSet {
     /// issued it already; a birth of zero means that its version is born by it.
     pub(crate) async fn commit(
         self: &Arc<Self>,
-        pass: Pass,
+        guard: KeyGuard,
         lease: Lease,
-        mut parcel: Parcel,
-    ) -> Result<Head, Error> {
-        let mut head = parcel.row.head;
-        let write_set = self.wait_to_begin(&head, parcel.ready).await?;
-        let finished = left_out(Rule::FinishUnderNewOrder) && head.order != Order::ZERO;
-        if head.order.epoch != lease.epoch && !finished {
-            head.order = self.holder.issue(lease)?;
-            head.write_set = write_set;
+        mut payload: CommitPayload,
+    ) -> Result<RecordHeader, Error> {
+        let mut header = payload.record.header;
+        let write_set = self.wait_until_committable(&header, payload.ready).await?;
+        let keeps_old_seq = is_rule_disabled(ProtocolRule::RecommitWithNewSeq)
+            && header.seq != SequenceNumber::ZERO;
+        if header.seq.epoch != lease.epoch && !keeps_old_seq {
+            header.seq = self.leaseholder.next_seq(lease)?;
+            header.write_set = write_set;
         }
-        let is_birth = head.born == Order::ZERO;
-        if is_birth {
-            head.born = head.order;
-            if head.version != VersionId::Null {
-                head.version = VersionId::Born(head.order);
+        let is_new_version = header.created_seq == SequenceNumber::ZERO;
+        if is_new_version {
+            header.created_seq = header.seq;
+            if header.version != VersionId::Null {
+                header.version = VersionId::Versioned(header.seq);
             }
         }
-        let row = Arc::make_mut(&mut parcel.row);
-        row.head = head;
-        if let Some(binder) = self.binder.get().filter(|_| is_birth) {
-            bind(binder, row);
+        let record = Arc::make_mut(&mut payload.record);
+        record.header = header;
+        if let Some(version_mac) = self.version_mac.get().filter(|_| is_new_version) {
+            attach_mac(version_mac, record);
         }
-        let was_unrepaired = self.unhealed.is_unrepaired(&parcel.register);
-        InFlight(Some(Flight::send(self, Some(pass), lease, parcel)))
-            .acknowledged()
+        let was_unrepaired = self.unhealed.is_unrepaired(&payload.record_key);
+        CommitHandle(Some(PendingCommit::send(self, Some(guard), lease, payload)))
+            .wait_for_quorum()
             .await?;
         if was_unrepaired {
             self.counters.count_damage_change();
         }
-        if head.kind == Kind::Tombstone {
-            self.counters.tombstone();
+        if header.kind == RecordKind::Tombstone {
+            self.counters.count_tombstone();
         }
-        Ok(head)
+        Ok(header)
     }
 
     /// Gives drives a moment that may just have come and are not known here yet, while too few take a new
     /// object.
-    pub(crate) async fn hear_of_drives(&self, class: StorageClass) {
-        self.hear_until(class, || self.takes_objects(class)).await;
+    pub(crate) async fn wait_for_writable_drives(&self, class: StorageClass) {
+        self.poll_drive_status(class, || self.can_write_objects(class))
+            .await;
     }
 
     /// Waits a moment until it is so, unless no news of drives can help.
-    async fn hear_until(&self, class: StorageClass, is_so: impl Fn() -> bool) {
-        let deadline = Instant::now() + NEWS_WAIT;
-        let hopeful = || self.takes_objects(class) || self.may_change();
-        while !is_so() && hopeful() && Instant::now() < deadline {
-            tokio::time::sleep(NEWS_STEP).await;
+    async fn poll_drive_status(&self, class: StorageClass, condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + DRIVE_STATUS_TIMEOUT;
+        let may_succeed = || self.can_write_objects(class) || self.drives_may_return();
+        while !condition() && may_succeed() && Instant::now() < deadline {
+            tokio::time::sleep(DRIVE_STATUS_POLL_INTERVAL).await;
         }
     }
 
     /// Whether drives are away of which the next news may be good.
-    fn may_change(&self) -> bool {
-        self.away() > 0 && self.refusal(Kind::Object) != Error::Full
+    fn drives_may_return(&self) -> bool {
+        self.offline_count() > 0 && self.write_error(RecordKind::Object) != Error::Full
     }
 
     /// Like [`Self::may_begin`], but waits briefly for drives that the encoding node already saw.
-    async fn wait_to_begin(&self, head: &Head, ready: Places) -> Result<WriteSet, Error> {
-        if let Ok(write_set) = self.may_begin(head, ready) {
+    async fn wait_until_committable(
+        &self,
+        header: &RecordHeader,
+        ready: DriveMask,
+    ) -> Result<WriteSet, Error> {
+        if let Ok(write_set) = self.check_committable(header, ready) {
             return Ok(write_set);
         }
-        let may_begin = || self.may_begin(head, ready).is_ok();
-        self.hear_until(head.class, may_begin).await;
-        self.may_begin(head, ready)
+        let is_committable = || self.check_committable(header, ready).is_ok();
+        self.poll_drive_status(header.class, is_committable).await;
+        self.check_committable(header, ready)
     }
 
     /// Rule 4: returns the record's write set, or fails if the commit could not finish.
     ///
     /// A commit with too few shards may begin if it can create the others or re-encode the object.
-    pub(crate) fn may_begin(&self, head: &Head, ready: Places) -> Result<WriteSet, Error> {
-        let (head, healthy) = self.assign_write_set(head, ready);
+    pub(crate) fn check_committable(
+        &self,
+        header: &RecordHeader,
+        ready: DriveMask,
+    ) -> Result<WriteSet, Error> {
+        let (header, healthy) = self.assign_write_set(header, ready);
         let can_repair = || {
-            let is_readable = match head.placed {
-                Placed::Inline => true,
-                Placed::File => self.takers(head.kind).and(ready).len() >= head.geometry.data(),
-                Placed::Nowhere | Placed::Parts => false,
+            let is_readable = match header.location {
+                DataLocation::Inline => true,
+                DataLocation::File => {
+                    self.writable_drives(header.kind).intersection(ready).len()
+                        >= header.geometry.data()
+                }
+                DataLocation::None | DataLocation::Parts => false,
             };
-            is_readable && (healthy.len() >= head.write_quorum() || is_due(self, &head))
+            is_readable
+                && (healthy.len() >= header.write_quorum() || needs_reencoding(self, &header))
         };
-        match quorum::may_begin(healthy.and(ready).len(), &head) || can_repair() {
-            true => Ok(head.write_set),
-            false => Err(self.refusal(head.kind)),
+        match quorum::can_start_commit(healthy.intersection(ready).len(), &header) || can_repair() {
+            true => Ok(header.write_set),
+            false => Err(self.write_error(header.kind)),
         }
     }
 }
 
 /// A commit that somebody waits for. Dropping it hands it to the set's collector.
-struct InFlight(Option<Flight>);
+struct CommitHandle(Option<PendingCommit>);
 
 /// A commit on its way.
-pub(crate) struct Flight {
+pub(crate) struct PendingCommit {
     set: Arc<ErasureSet>,
     lease: Lease,
-    parcel: Parcel,
-    tally: Tally,
-    answers: Answers<Committed>,
+    payload: CommitPayload,
+    tally: CommitTally,
+    responses: PendingResponses<Committed>,
     failed: Vec<usize>,
     /// The drives that failed the previous attempt; `None` during the first.
-    failed_before: Option<Places>,
+    failed_before: Option<DriveMask>,
     /// Orders under which it was sent before it was coded anew.
-    replaced: Vec<Order>,
+    replaced: Vec<SequenceNumber>,
     /// Whether a drive refused the lease, and nobody looked yet what that means.
     fenced: bool,
     decided: bool,
     /// Held until the commit is decided.
-    pass: Option<Pass>,
+    guard: Option<KeyGuard>,
 }
 
 /// Where commits go that nobody waits for any more.
-pub(crate) type Collector = UnboundedSender<Flight>;
+pub(crate) type CommitSender = UnboundedSender<PendingCommit>;
 
 /// How a commit stands.
-enum Standing {
-    Agreed,
-    Short,
-    Deposed,
+enum CommitState {
+    Committed,
+    NoQuorum,
+    LeaseLost,
 }
 
 /// Sends a row that is committed already, and waits for all answers, whatever they say. Says how many drives took it.
-pub(crate) async fn commit_again(set: &Arc<ErasureSet>, lease: Lease, parcel: Parcel) -> u64 {
-    let mut flight = Flight::send(set, None, lease, parcel);
-    flight.hear_all().await;
-    u64::try_from(flight.tally.acknowledged().len()).unwrap_or(0)
+pub(crate) async fn replicate_record(
+    set: &Arc<ErasureSet>,
+    lease: Lease,
+    payload: CommitPayload,
+) -> u64 {
+    let mut pending = PendingCommit::send(set, None, lease, payload);
+    pending.drain_responses().await;
+    u64::try_from(pending.tally.acknowledged().len()).unwrap_or(0)
 }
 
-impl InFlight {
+impl CommitHandle {
     /// Waits until W drives have it. Whatever comes of the caller, the commit goes on.
-    async fn acknowledged(mut self) -> Result<(), Error> {
-        let Some(flight) = self.0.as_mut() else {
+    async fn wait_for_quorum(mut self) -> Result<(), Error> {
+        let Some(pending) = self.0.as_mut() else {
             return Ok(());
         };
-        match timeout(CLIENT_WAIT, flight.agreed()).await {
-            Ok(Standing::Agreed) => Ok(()),
-            Ok(Standing::Deposed) => Err(CUT_OFF),
-            Ok(Standing::Short) if flight.full() => Err(Error::Full),
-            Ok(Standing::Short) => Err(Error::Unavailable(Cause::CommitQuorum)),
+        match timeout(CLIENT_TIMEOUT, pending.await_with_retries()).await {
+            Ok(CommitState::Committed) => Ok(()),
+            Ok(CommitState::LeaseLost) => Err(LEASE_LOST_DURING_COMMIT),
+            Ok(CommitState::NoQuorum) if pending.any_drive_full() => Err(Error::Full),
+            Ok(CommitState::NoQuorum) => Err(Error::Unavailable(Cause::CommitQuorum)),
             Err(_) => Err(Error::Unavailable(Cause::CommitTimeout)),
         }
     }
 }
 
-impl Drop for InFlight {
+impl Drop for CommitHandle {
     fn drop(&mut self) {
-        let Some(flight) = self.0.take() else { return };
-        if left_out(Rule::NeverGiveUp) {
+        let Some(pending) = self.0.take() else { return };
+        if is_rule_disabled(ProtocolRule::NeverAbandonCommit) {
             return;
         }
-        if flight.decided && flight.answers.is_empty() {
-            flight.close();
+        if pending.decided && pending.responses.is_empty() {
+            pending.close();
         } else {
-            let collector = flight.set.collector.clone();
+            let sender = pending.set.background_commits.clone();
             // A collector that is gone means that the process stops: the next one decides.
-            let _ = collector.send(flight);
+            let _ = sender.send(pending);
         }
     }
 }
 
-impl Flight {
+impl PendingCommit {
     /// Sends a row to all drives.
-    fn send(set: &Arc<ErasureSet>, pass: Option<Pass>, lease: Lease, parcel: Parcel) -> Self {
-        let mut flight = Self {
-            tally: Tally::new(&parcel.row.head, set.len()),
+    fn send(
+        set: &Arc<ErasureSet>,
+        guard: Option<KeyGuard>,
+        lease: Lease,
+        payload: CommitPayload,
+    ) -> Self {
+        let mut pending = Self {
+            tally: CommitTally::new(&payload.record.header, set.len()),
             set: Arc::clone(set),
             lease,
-            parcel,
-            answers: Answers::new(),
+            payload,
+            responses: PendingResponses::new(),
             failed: Vec::new(),
             failed_before: None,
             replaced: Vec::new(),
             fenced: false,
             decided: false,
-            pass,
+            guard,
         };
-        for place in 0..set.len() {
-            flight.send_to(place);
+        for drive_index in 0..set.len() {
+            pending.send_to(drive_index);
         }
-        flight
+        pending
     }
 
-    fn send_to(&mut self, place: usize) {
-        let drive = self.set.drives.get(place);
-        let Some(drive) = drive.filter(|_| self.parcel.ready.contains(place)) else {
-            self.tally.failed(place);
-            return self.failed.push(place);
+    fn send_to(&mut self, drive_index: usize) {
+        let drive = self.set.drives.get(drive_index);
+        let Some(drive) = drive.filter(|_| self.payload.ready.contains(drive_index)) else {
+            self.tally.add_failure(drive_index);
+            return self.failed.push(drive_index);
         };
         let reply = drive.commit(Commit {
             fence: self.lease.fence,
-            register: Arc::clone(&self.parcel.register),
-            row: Arc::clone(&self.parcel.row),
-            inline: self.parcel.inline.get(place).cloned().flatten(),
+            record_key: Arc::clone(&self.payload.record_key),
+            record: Arc::clone(&self.payload.record),
+            inline: self.payload.inline.get(drive_index).cloned().flatten(),
         });
-        self.answers.push(place, reply);
+        self.responses.push(drive_index, reply);
     }
 
-    fn full(&self) -> bool {
+    fn any_drive_full(&self) -> bool {
         let full = |drive: &Arc<dyn drive::Drive>| drive.status() == drive::Status::Full;
         self.set.drives.iter().any(full)
     }
 
-    async fn decide(&mut self) -> Standing {
+    async fn await_attempt(&mut self) -> CommitState {
         loop {
-            if self.tally.verdict() == Verdict::Agreed {
-                self.agree();
-                return Standing::Agreed;
+            if self.tally.status() == TallyStatus::Committed {
+                self.on_committed();
+                return CommitState::Committed;
             }
             if self.fenced {
                 // Who waits for this may go meanwhile: then the next one begins here.
-                let Some(grown) = self.set.refused(self.lease).await else {
-                    self.depose();
-                    return Standing::Deposed;
+                let Some(refreshed) = self.set.handle_fenced(self.lease).await else {
+                    self.on_lease_lost();
+                    return CommitState::LeaseLost;
                 };
-                self.begin_anew(grown);
+                self.restart(refreshed);
             }
-            if self.answers.is_empty() {
-                return Standing::Short;
+            if self.responses.is_empty() {
+                return CommitState::NoQuorum;
             }
-            let Some(answers) = self.next_responses().await else {
-                return Standing::Short;
+            let Some(responses) = self.next_responses().await else {
+                return CommitState::NoQuorum;
             };
-            for (place, answer) in answers {
-                match answer {
-                    Ok(done) => self.note(place, done),
+            for (drive_index, response) in responses {
+                match response {
+                    Ok(ack) => self.on_ack(drive_index, ack),
                     Err(drive::Error::Fenced { .. }) => {
-                        self.tally.failed(place);
-                        self.failed.push(place);
+                        self.tally.add_failure(drive_index);
+                        self.failed.push(drive_index);
                         self.fenced = true;
                     }
-                    Err(error) => self.refuse(place, &error),
+                    Err(error) => self.on_error(drive_index, &error),
                 }
             }
         }
@@ -295,18 +322,18 @@ impl Flight {
 
     /// Waits for responses. Returns `None` if required drives stall and the others can commit the
     /// version with another write set.
-    async fn next_responses(&mut self) -> Option<Vec<Answer<Committed>>> {
-        let (head, missing) = (&self.parcel.row.head, self.tally.missing());
-        if head.write_quorum() == head.geometry.write_quorum_min() {
-            return Some(self.answers.next(missing).await);
+    async fn next_responses(&mut self) -> Option<Vec<IndexedResponse<Committed>>> {
+        let (header, missing) = (&self.payload.record.header, self.tally.missing_acks());
+        if header.write_quorum() == header.geometry.write_quorum_min() {
+            return Some(self.responses.next(missing).await);
         }
         loop {
             // The first period ends with the responses of the other drives, the second with none.
-            if let Ok(responses) = timeout(STALL_TIMEOUT / 2, self.answers.next(missing)).await {
+            if let Ok(responses) = timeout(STALL_TIMEOUT / 2, self.responses.next(missing)).await {
                 return Some(responses);
             }
-            self.set.exclude(self.answers.pending(), head.class);
-            if !self.can_reach_quorum() && self.set.takes_objects(head.class) {
+            self.set.exclude(self.responses.pending(), header.class);
+            if !self.can_reach_quorum() && self.set.can_write_objects(header.class) {
                 return None;
             }
         }
@@ -314,127 +341,138 @@ impl Flight {
 
     /// Returns whether the healthy drives can still commit the record as it was sent.
     fn can_reach_quorum(&self) -> bool {
-        let head = &self.parcel.row.head;
-        let healthy = self.set.healthy_for(head).and(self.parcel.ready);
-        is_write_quorum(head, healthy.or(self.tally.acknowledged()))
+        let header = &self.payload.record.header;
+        let healthy = self
+            .set
+            .healthy_for(header)
+            .intersection(self.payload.ready);
+        is_write_quorum(header, healthy.union(self.tally.acknowledged()))
     }
 
     /// Sends it to all drives under a higher fence. What was acknowledged under the older one counts
     /// no more: the drive may have been replaced since (way 7).
-    fn begin_anew(&mut self, lease: Lease) {
+    fn restart(&mut self, lease: Lease) {
         self.lease = lease;
         self.fenced = false;
-        self.tally = Tally::new(&self.parcel.row.head, self.set.len());
-        self.answers = Answers::new();
+        self.tally = CommitTally::new(&self.payload.record.header, self.set.len());
+        self.responses = PendingResponses::new();
         self.failed.clear();
-        for place in 0..self.set.len() {
-            self.send_to(place);
+        for drive_index in 0..self.set.len() {
+            self.send_to(drive_index);
         }
     }
 
-    fn note(&mut self, place: usize, done: Committed) {
-        self.tally.ok(place);
-        self.set.acknowledged(place, done.position);
+    fn on_ack(&mut self, drive_index: usize, ack: Committed) {
+        self.tally.add_ack(drive_index);
+        self.set.record_log_position(drive_index, ack.position);
     }
 
-    fn refuse(&mut self, place: usize, error: &drive::Error) {
-        if matches!(error, drive::Error::OrderTaken(_)) {
-            tracing::error!(place, %error, "two holders share an epoch");
+    fn on_error(&mut self, drive_index: usize, error: &drive::Error) {
+        if matches!(error, drive::Error::SequenceConflict(_)) {
+            tracing::error!(drive_index, %error, "two holders share an epoch");
         } else if matches!(error, drive::Error::Offline(_)) {
             // Told once, by whoever found it so.
-            tracing::debug!(place, %error, "a drive did not take a commit");
+            tracing::debug!(drive_index, %error, "a drive did not take a commit");
         } else {
-            tracing::warn!(place, %error, "a drive did not take a commit");
+            tracing::warn!(drive_index, %error, "a drive did not take a commit");
         }
         if matches!(error, drive::Error::NotStaged(_)) {
-            self.parcel.ready.remove(place);
+            self.payload.ready.remove(drive_index);
         }
-        match left_out(Rule::CountWhoSucceeded) {
-            true => self.tally.ok(place),
-            false => self.tally.failed(place),
+        match is_rule_disabled(ProtocolRule::CountOnlySuccesses) {
+            true => self.tally.add_ack(drive_index),
+            false => self.tally.add_failure(drive_index),
         }
-        self.failed.push(place);
+        self.failed.push(drive_index);
     }
 
-    fn agree(&mut self) {
+    fn on_committed(&mut self) {
         if !self.decided {
             self.decided = true;
             let slot = self.lease.fence.slot;
-            self.set.holder.settled(slot, self.parcel.row.head.order);
-            for order in self.replaced.drain(..) {
+            self.set
+                .leaseholder
+                .mark_committed(slot, self.payload.record.header.seq);
+            for seq in self.replaced.drain(..) {
                 // Nothing of it counts any more, wherever it is.
-                self.set.holder.settled(slot, order);
-                self.set.holder.complete(slot, order);
+                self.set.leaseholder.mark_committed(slot, seq);
+                self.set.leaseholder.mark_fully_replicated(slot, seq);
             }
-            self.note_spread();
-            self.pass = None;
+            self.track_replication();
+            self.guard = None;
         }
     }
 
     /// Some drives may have failed, or got no shard file. One that has not answered yet has its shard as soon as it can be read.
-    fn note_spread(&self) {
+    fn track_replication(&self) {
         if !self.failed.is_empty() {
-            let on = Places::all(self.set.len()).without(self.failed.iter().copied().collect());
-            let Parcel { register, row, .. } = &self.parcel;
+            let replicas =
+                DriveMask::all(self.set.len()).without(self.failed.iter().copied().collect());
+            let CommitPayload {
+                record_key, record, ..
+            } = &self.payload;
             let slot = self.lease.fence.slot;
-            self.set.note_spread(register, slot, &row.head, on);
+            self.set
+                .track_replication(record_key, slot, &record.header, replicas);
         }
     }
 
     /// The slot is another's: its first touch finishes or voids what this commit left behind.
-    fn depose(&mut self) {
+    fn on_lease_lost(&mut self) {
         self.decided = true;
         self.failed.clear();
-        self.answers = Answers::new();
-        self.pass = None;
+        self.responses = PendingResponses::new();
+        self.guard = None;
     }
 
     /// Decides, with another attempt where drives just went: the rest may do.
-    async fn agreed(&mut self) -> Standing {
+    async fn await_with_retries(&mut self) -> CommitState {
         let mut deadline = None;
         loop {
-            let standing = self.decide().await;
-            if !matches!(standing, Standing::Short) {
-                return standing;
+            let state = self.await_attempt().await;
+            if !matches!(state, CommitState::NoQuorum) {
+                return state;
             }
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + SHORT_WAIT);
-            let is_full = self.full() && !self.set.takes_objects(self.parcel.row.head.class);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + RETRY_WINDOW);
+            let is_full = self.any_drive_full()
+                && !self.set.can_write_objects(self.payload.record.header.class);
             if is_full || Instant::now() >= deadline {
-                return standing;
+                return state;
             }
             // Boxed to keep the future of a commit without faults small.
-            Box::pin(self.try_again()).await;
+            Box::pin(self.retry()).await;
         }
     }
 
     /// Resends the record to the drives that failed, or replaces it if they are required and down.
-    async fn try_again(&mut self) {
-        let (head, ready) = (self.parcel.row.head, self.parcel.ready);
-        let failed: Places = self.failed.iter().copied().collect();
+    async fn retry(&mut self) {
+        let (header, ready) = (self.payload.record.header, self.payload.ready);
+        let failed: DriveMask = self.failed.iter().copied().collect();
         let failed_before = self.failed_before.replace(failed);
         if failed_before.is_some() || self.can_reach_quorum() {
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         // The drives that are asked again may be those that cannot tell.
-        if self.set.holder.lease(self.lease.fence.slot) != Ok(self.lease) {
+        if self.set.leaseholder.lease(self.lease.fence.slot) != Ok(self.lease) {
             self.fenced = true;
             return;
         }
-        if head.adds_shards() {
+        if header.adds_shards() {
             // A drive without a shard file has already failed once, during the upload.
             let suspects = failed_before.unwrap_or(failed.without(ready));
-            self.set.exclude(failed.and(suspects), head.class);
+            self.set
+                .exclude(failed.intersection(suspects), header.class);
         }
         if !self.can_reach_quorum() && self.reencode().await {
             return;
         }
-        match self.bring_files().await {
+        match self.rebuild_missing_files().await {
             Ok(()) => {}
             // It can never reach W, and would keep the key for ever. The lease goes before the turn does (way 11):
             // the first touch under the next one decides.
             Err(Error::Damaged) => {
                 tracing::warn!("a commit has lost its shard files: its lease is given up");
-                self.set.holder.give_up(self.lease);
+                self.set.leaseholder.release_lease(self.lease);
                 self.fenced = true;
                 return;
             }
@@ -443,25 +481,25 @@ impl Flight {
         if !self.can_reach_quorum() && self.change_write_set() {
             return;
         }
-        let again = std::mem::take(&mut self.failed);
-        self.tally = Tally::resume(&self.tally);
-        for place in again {
-            self.send_to(place);
+        let to_retry = std::mem::take(&mut self.failed);
+        self.tally = CommitTally::for_retry(&self.tally);
+        for drive_index in to_retry {
+            self.send_to(drive_index);
         }
     }
 
     /// Replaces the record with one that has more parity, if only that can commit.
     async fn reencode(&mut self) -> bool {
-        let (set, parcel) = (&self.set, &self.parcel);
-        if !is_due(set, &parcel.row.head) {
+        let (set, payload) = (&self.set, &self.payload);
+        if !needs_reencoding(set, &payload.record.header) {
             return false;
         }
-        let whose = Whose {
-            register: Arc::clone(&parcel.register),
+        let key_ref = KeyRef {
+            record_key: Arc::clone(&payload.record_key),
             slot: self.lease.fence.slot,
         };
-        match reencode(set, set, &whose, &parcel.row, &parcel.inline).await {
-            Ok(parcel) => self.replace(parcel),
+        match reencode(set, set, &key_ref, &payload.record, &payload.inline).await {
+            Ok(payload) => self.replace(payload),
             Err(error) => {
                 tracing::warn!(%error, "failed to re-encode a write for the remaining drives");
                 false
@@ -471,50 +509,56 @@ impl Flight {
 
     /// Replaces the record with one that waits for other drives, if those can commit it.
     fn change_write_set(&mut self) -> bool {
-        let Parcel { row, ready, .. } = &self.parcel;
-        let (head, healthy) = self.set.assign_write_set(&row.head, *ready);
-        is_write_quorum(&head, healthy.and(*ready)) && self.replace(self.parcel.clone())
+        let CommitPayload { record, ready, .. } = &self.payload;
+        let (header, healthy) = self.set.assign_write_set(&record.header, *ready);
+        is_write_quorum(&header, healthy.intersection(*ready)) && self.replace(self.payload.clone())
     }
 
     /// Continues with another record of the same version, under the next sequence number.
-    fn replace(&mut self, mut parcel: Parcel) -> bool {
-        let Ok(order) = self.set.holder.issue(self.lease) else {
+    fn replace(&mut self, mut payload: CommitPayload) -> bool {
+        let Ok(seq) = self.set.leaseholder.next_seq(self.lease) else {
             return false;
         };
-        let (head, _) = self.set.assign_write_set(&parcel.row.head, parcel.ready);
-        Arc::make_mut(&mut parcel.row).head = Head { order, ..head };
-        self.replaced.push(self.parcel.row.head.order);
-        self.parcel = parcel;
-        self.begin_anew(self.lease);
+        let (header, _) = self
+            .set
+            .assign_write_set(&payload.record.header, payload.ready);
+        Arc::make_mut(&mut payload.record).header = RecordHeader { seq, ..header };
+        self.replaced.push(self.payload.record.header.seq);
+        self.payload = payload;
+        self.restart(self.lease);
         true
     }
 
     /// Follows the commit to its end: W, then every drive that can still have it.
     async fn finish(mut self) {
         loop {
-            match self.decide().await {
-                Standing::Deposed => return,
-                Standing::Agreed => break,
-                Standing::Short => Box::pin(self.try_again()).await,
+            match self.await_attempt().await {
+                CommitState::LeaseLost => return,
+                CommitState::Committed => break,
+                CommitState::NoQuorum => Box::pin(self.retry()).await,
             }
         }
         // Excluded drives still receive every record, which shows whether they have recovered.
         let excluded = self.set.exclusions.current();
-        if !excluded.is_empty() && timeout(STALL_TIMEOUT, self.hear_all()).await.is_err() {
-            let stalled = excluded.and(self.answers.pending());
+        if !excluded.is_empty()
+            && timeout(STALL_TIMEOUT, self.drain_responses())
+                .await
+                .is_err()
+        {
+            let stalled = excluded.intersection(self.responses.pending());
             self.set.exclusions.extend(stalled);
         }
-        self.hear_all().await;
+        self.drain_responses().await;
         self.close();
     }
 
     /// Waits for the answers that are still to come.
-    async fn hear_all(&mut self) {
-        while !self.answers.is_empty() {
-            for (place, answer) in self.answers.next(usize::MAX).await {
-                match answer {
-                    Ok(done) => self.note(place, done),
-                    Err(error) => self.refuse(place, &error),
+    async fn drain_responses(&mut self) {
+        while !self.responses.is_empty() {
+            for (drive_index, response) in self.responses.next(usize::MAX).await {
+                match response {
+                    Ok(ack) => self.on_ack(drive_index, ack),
+                    Err(error) => self.on_error(drive_index, &error),
                 }
             }
         }
@@ -522,60 +566,63 @@ impl Flight {
 
     /// Writes shard files on the places that lack theirs. A drive that had its own may be gone for
     /// good, and a commit that has begun must be able to end. [`Error::Damaged`] if too few are left for that.
-    async fn bring_files(&mut self) -> Result<(), Error> {
-        let Parcel {
-            register,
-            row,
+    async fn rebuild_missing_files(&mut self) -> Result<(), Error> {
+        let CommitPayload {
+            record_key,
+            record,
             ready,
             ..
-        } = &self.parcel;
-        let lacking = Places::all(self.set.len()).without(*ready);
+        } = &self.payload;
+        let missing = DriveMask::all(self.set.len()).without(*ready);
         let sources = self.tally.acknowledged();
-        let needed = row.head.geometry.data();
-        if row.head.placed != Placed::File || lacking.is_empty() {
+        let needed = record.header.geometry.data();
+        if record.header.location != DataLocation::File || missing.is_empty() {
             return Ok(());
         }
-        let readable = sources.iter().filter(|place| !self.set.is_away(*place));
-        if readable.count() < needed && (row.head.adds_shards() || ready.len() < needed) {
+        let readable = sources
+            .iter()
+            .filter(|drive_index| !self.set.is_offline(*drive_index));
+        if readable.count() < needed && (record.header.adds_shards() || ready.len() < needed) {
             // Those that did not answer may still have theirs.
             // A record that can never commit must not block its key until they return.
-            let is_void = !is_write_quorum(&row.head, Places::all(self.set.len()))
-                && self.set.takes_objects(row.head.class);
+            let is_void = !is_write_quorum(&record.header, DriveMask::all(self.set.len()))
+                && self.set.can_write_objects(record.header.class);
             let may_finish = ready.len() >= needed && !is_void;
             return may_finish.then_some(()).ok_or(Error::Damaged);
         }
-        let whose = Whose {
-            register: Arc::clone(register),
+        let key_ref = KeyRef {
+            record_key: Arc::clone(record_key),
             slot: self.lease.fence.slot,
         };
-        let extent = extent_of(row)?;
-        let done = rewrite_file(&self.set, &whose, &extent, (sources, lacking), None).await?;
-        self.parcel.ready = self.parcel.ready.or(done);
+        let extent = first_extent(record)?;
+        let rebuilt =
+            rebuild_shard_files(&self.set, &key_ref, &extent, (sources, missing), None).await?;
+        self.payload.ready = self.payload.ready.union(rebuilt);
         Ok(())
     }
 
     /// Every drive has answered: all have it, or heal is told who does not.
     fn close(&self) {
-        let (slot, order) = (self.lease.fence.slot, self.parcel.row.head.order);
+        let (slot, seq) = (self.lease.fence.slot, self.payload.record.header.seq);
         if self.failed.is_empty() {
-            self.set.holder.complete(slot, order);
+            self.set.leaseholder.mark_fully_replicated(slot, seq);
         } else {
-            self.note_spread();
+            self.track_replication();
             self.set
-                .hints
-                .note(&self.parcel.register, slot, Depth::Rows);
+                .heal_queue
+                .push(&self.payload.record_key, slot, HealDepth::Records);
         }
     }
 }
 
 /// Takes over the commits that nobody waits for. Ends when the set is gone.
-pub(crate) struct Finisher {
-    incoming: tokio::sync::mpsc::UnboundedReceiver<Flight>,
+pub(crate) struct BackgroundCommitter {
+    incoming: tokio::sync::mpsc::UnboundedReceiver<PendingCommit>,
     running: FuturesUnordered<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-impl Finisher {
-    pub(crate) fn new(incoming: tokio::sync::mpsc::UnboundedReceiver<Flight>) -> Self {
+impl BackgroundCommitter {
+    pub(crate) fn new(incoming: tokio::sync::mpsc::UnboundedReceiver<PendingCommit>) -> Self {
         Self {
             incoming,
             running: FuturesUnordered::new(),
@@ -583,14 +630,14 @@ impl Finisher {
     }
 }
 
-impl Future for Finisher {
+impl Future for BackgroundCommitter {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let mut closed = false;
         loop {
             match self.incoming.poll_recv(context) {
-                Poll::Ready(Some(flight)) => self.running.push(Box::pin(flight.finish())),
+                Poll::Ready(Some(pending)) => self.running.push(Box::pin(pending.finish())),
                 Poll::Ready(None) => {
                     closed = true;
                     break;

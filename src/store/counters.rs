@@ -5,24 +5,24 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use drive::Register;
+use drive::RecordKey;
 use parking_lot::Mutex;
-use types::Head;
+use types::RecordHeader;
 
 use crate::error::Error;
-use crate::heal::Healed;
+use crate::heal::KeyHealReport;
 
 /// One look of heal at a register.
-pub struct Visit<'a> {
+pub struct HealEvent<'a> {
     /// At which.
-    pub register: &'a Register,
+    pub record_key: &'a RecordKey,
     /// How long it took, with what was mended.
-    pub took: Duration,
+    pub duration: Duration,
     /// What came of it.
-    pub healed: &'a Result<Healed, Error>,
+    pub result: &'a Result<KeyHealReport, Error>,
 }
 
-type Watcher = Box<dyn Fn(&Visit<'_>) + Send + Sync>;
+type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
 
 /// Counters of a store, since its start.
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub struct Counters {
     presumed_listings: AtomicU64,
     damage_changes: AtomicU64,
     unreported_moves: Mutex<BTreeMap<u16, [u64; 3]>>,
-    watcher: OnceLock<Watcher>,
+    heal_observer: OnceLock<HealObserver>,
 }
 
 impl Counters {
@@ -94,17 +94,17 @@ impl Counters {
     }
 
     /// Tells the first who asks for it of every visit from now on.
-    pub fn watch(&self, watcher: impl Fn(&Visit<'_>) + Send + Sync + 'static) {
-        self.watcher.get_or_init(|| Box::new(watcher));
+    pub fn set_heal_observer(&self, observer: impl Fn(&HealEvent<'_>) + Send + Sync + 'static) {
+        self.heal_observer.get_or_init(|| Box::new(observer));
     }
 
-    pub(crate) fn visit(&self, visit: &Visit<'_>) {
-        if let Some(watcher) = self.watcher.get() {
-            watcher(visit);
+    pub(crate) fn emit_heal_event(&self, event: &HealEvent<'_>) {
+        if let Some(observer) = self.heal_observer.get() {
+            observer(event);
         }
     }
 
-    pub(crate) fn bad_shard(&self) {
+    pub(crate) fn count_bad_shard(&self) {
         self.bad_shards.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -112,24 +112,24 @@ impl Counters {
         self.reencoded.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn repair(&self) {
+    pub(crate) fn count_repair(&self) {
         self.repaired.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn tombstone(&self) {
+    pub(crate) fn count_tombstone(&self) {
         self.tombstones.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn move_key(&self, pool: u16, heads: &[Head]) {
+    pub(crate) fn count_moved_key(&self, pool: u16, headers: &[RecordHeader]) {
         let mut unreported = self.unreported_moves.lock();
         let [keys, versions, bytes] = unreported.entry(pool).or_default();
         *keys += 1;
-        *versions += heads.len() as u64;
-        *bytes += heads.iter().map(|head| head.size).sum::<u64>();
+        *versions += headers.len() as u64;
+        *bytes += headers.iter().map(|header| header.size).sum::<u64>();
         self.moved.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn lost(&self) {
+    pub(crate) fn count_unrecoverable(&self) {
         self.unrecoverable.fetch_add(1, Ordering::Relaxed);
     }
 }

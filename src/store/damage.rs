@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drive::{Register, RowsRequest, Space, Want};
+use drive::{KeySpace, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::BoxFuture;
-use types::{BucketId, Head, Kind, ObjectKey, Timestamp};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind, Timestamp};
 
-use crate::decide::{Decided, UNDECIDABLE, Voices, decide_presuming};
-use crate::errand::{Errand, Outcome, Work};
 use crate::error::{Cause, Error};
-use crate::get::Found;
-use crate::heal::Depth;
-use crate::inline::Whose;
-use crate::place::{Spot, home};
-use crate::properties::Properties;
-use crate::rewrite::find_row;
-use crate::set::{Asked, ErasureSet};
+use crate::forward::UNEXPECTED_MESSAGE;
+use crate::get::StoredVersion;
+use crate::heal::HealDepth;
+use crate::inline::KeyRef;
+use crate::location::{KeyLocation, locate_record};
+use crate::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::metadata::ObjectMetadata;
+use crate::recovery::{RecoveredKey, UNDECIDABLE, WaitFor, recover_key_presuming};
+use crate::rewrite::fetch_record;
+use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
-use crate::travel::ODD;
-use crate::wire::{fields, pack, unpack, variants};
+use crate::wire::{decode_message, encode_message, fields, variants};
 
 /// Most keys that one call of [`Store::suspect_keys`] returns.
 const SUSPECT_PAGE_LEN: usize = 64;
@@ -37,27 +37,27 @@ pub enum DamageKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DamagedVersion {
     /// Its newest record.
-    pub head: Head,
+    pub header: RecordHeader,
     /// Why it cannot be read.
     pub kind: DamageKind,
     /// The content that it overwrote, or else the next older version. `None` if that is unreadable.
-    pub previous: Option<Head>,
+    pub previous: Option<RecordHeader>,
 }
 
 /// An operator's decision about a damaged version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resolution {
     /// The damaged record.
-    pub damaged: Head,
+    pub damaged: RecordHeader,
     /// [`DamagedVersion::previous`] to revert, or `None` to delete the version.
-    pub revert_to: Option<Head>,
+    pub revert_to: Option<RecordHeader>,
     /// Wall-clock time of the decision.
     pub now: Timestamp,
 }
 
 variants!(DamageKind { Lost = 1, Undecidable = 2 });
 fields!(DamagedVersion {
-    head,
+    header,
     kind,
     previous
 });
@@ -79,25 +79,27 @@ impl Store {
         bucket: BucketId,
         after: &str,
     ) -> BoxFuture<'_, Result<KeyPage, Error>> {
-        let mut start = Register::prefix(bucket, Space::Objects, after);
+        let mut start = RecordKey::prefix(bucket, KeySpace::Objects, after);
         start.push(1);
         Box::pin(async move {
-            let mut registers = BTreeSet::from_iter(self.local_suspects(&start));
-            let request = pack(&Errand::Suspects(start.into()));
-            for response in self.holders.send_all(request).await {
-                let response = response.ok().and_then(|bytes| unpack(bytes).ok());
-                let Some(Ok::<_, Error>(Outcome::Suspects(remote))) = response else {
+            let mut record_keys = BTreeSet::from_iter(self.local_suspects(&start));
+            let request = encode_message(&ForwardedRequest::ListSuspects(start.into()));
+            for response in self.transport.broadcast(request).await {
+                let response = response.ok().and_then(|bytes| decode_message(bytes).ok());
+                let Some(Ok::<_, Error>(ForwardedResponse::Suspects(remote))) = response else {
                     return Err(Error::Unavailable(Cause::DamageReportMissing));
                 };
-                registers.extend(remote);
+                record_keys.extend(remote);
             }
-            let keys = registers.iter().filter_map(|it| home(self.deployment, it));
+            let keys = record_keys
+                .iter()
+                .filter_map(|it| locate_record(self.deployment, it));
             let keys = keys.map(|(bucket, key, _)| (bucket, key));
             Ok(keys.take(SUSPECT_PAGE_LEN).collect())
         })
     }
 
-    pub(crate) fn local_suspects(&self, start: &[u8]) -> Vec<Arc<Register>> {
+    pub(crate) fn local_suspects(&self, start: &[u8]) -> Vec<Arc<RecordKey>> {
         let sets = self.sets.iter();
         let all = sets.flat_map(|set| set.unhealed.objects_from(start, SUSPECT_PAGE_LEN));
         let sorted: BTreeSet<_> = all.map(Arc::new).collect();
@@ -109,13 +111,23 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        head: Head,
-    ) -> BoxFuture<'a, Result<Found, Error>> {
+        header: RecordHeader,
+    ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
-            let (Spot { register, slot, .. }, set) = self.object(bucket, key).await?;
-            let row = find_row(set, &register, slot, &head).await?;
-            let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-            Ok(Found::of(set, &Whose { register, slot }, head, properties))
+            let (
+                KeyLocation {
+                    record_key, slot, ..
+                },
+                set,
+            ) = self.locate_object(bucket, key).await?;
+            let record = fetch_record(set, &record_key, slot, &header).await?;
+            let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+            Ok(StoredVersion::new(
+                set,
+                &KeyRef { record_key, slot },
+                header,
+                metadata,
+            ))
         })
     }
 
@@ -124,11 +136,11 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        depth: Depth,
+        depth: HealDepth,
     ) -> BoxFuture<'a, Result<Vec<DamagedVersion>, Error>> {
         Box::pin(async move {
-            let (spot, set) = self.object(bucket, key).await?;
-            set.damaged_versions(&spot, depth).await
+            let (loc, set) = self.locate_object(bucket, key).await?;
+            set.damaged_versions(&loc, depth).await
         })
     }
 
@@ -144,9 +156,9 @@ impl Store {
         resolution: Resolution,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (spot, set) = self.object(bucket, key).await?;
-            let work = Work::Resolve(Box::new(resolution));
-            self.send(set, &spot, work).await.map(drop)
+            let (loc, set) = self.locate_object(bucket, key).await?;
+            let op = KeyOp::ResolveDamage(Box::new(resolution));
+            self.dispatch(set, &loc, op).await.map(drop)
         })
     }
 }
@@ -154,40 +166,50 @@ impl Store {
 impl ErasureSet {
     pub(crate) async fn damaged_versions(
         self: &Arc<Self>,
-        spot: &Spot,
-        depth: Depth,
+        loc: &KeyLocation,
+        depth: HealDepth,
     ) -> Result<Vec<DamagedVersion>, Error> {
-        match self.send(spot, Work::FindDamage(depth)).await? {
-            Outcome::Damage(versions) => Ok(versions),
-            _ => Err(ODD),
+        match self.dispatch(loc, KeyOp::FindDamage(depth)).await? {
+            ForwardedResponse::Damage(versions) => Ok(versions),
+            _ => Err(UNEXPECTED_MESSAGE),
         }
     }
 
     /// Supersedes a damaged record, by the record that it replaced or by a tombstone.
     pub(crate) async fn resolve_damage(
         self: &Arc<Self>,
-        spot: &Spot,
+        loc: &KeyLocation,
         resolution: &Resolution,
     ) -> Result<(), Error> {
-        let (register, damaged) = (&spot.register, &resolution.damaged);
-        let pass = self.holder.enter(register).await?;
-        let Decided {
+        let (record_key, damaged) = (&loc.record_key, &resolution.damaged);
+        let guard = self.leaseholder.lock(record_key).await?;
+        let RecoveredKey {
             lease,
             history,
-            asked,
-        } = decide_presuming(self, &pass, register, spot.slot, Want::All, Voices::Quorum).await?;
-        if !history.versions.iter().any(|it| it.head == *damaged) {
+            responses,
+        } = recover_key_presuming(
+            self,
+            &guard,
+            record_key,
+            loc.slot,
+            VersionSelector::All,
+            WaitFor::Quorum,
+        )
+        .await?;
+        if !history.versions.iter().any(|it| it.header == *damaged) {
             return Err(Error::PreconditionFailed);
         }
         if let Some(replaced) = resolution
             .revert_to
             .filter(|it| it.version == damaged.version)
         {
-            let parcel = self.as_it_is(spot, &replaced, &asked, true).await?;
-            self.commit(pass, lease, parcel).await?;
+            let payload = self
+                .prepare_recommit(loc, &replaced, &responses, true)
+                .await?;
+            self.commit(guard, lease, payload).await?;
         } else {
-            let tombstone = self.tombstone(damaged, resolution.now);
-            self.put_row(spot, pass, lease, tombstone, &Properties::default())
+            let tombstone = self.tombstone_header(damaged, resolution.now);
+            self.commit_shardless(loc, guard, lease, tombstone, &ObjectMetadata::default())
                 .await?;
         }
         Ok(())
@@ -196,48 +218,55 @@ impl ErasureSet {
     /// Returns the current version as a listing shows it, even if it is undecidable.
     pub(crate) async fn listed_current(
         self: &Arc<Self>,
-        spot: &Spot,
-    ) -> Result<Option<Head>, Error> {
+        loc: &KeyLocation,
+    ) -> Result<Option<RecordHeader>, Error> {
         if self.has_majority() {
-            match self.look(spot, Want::Latest).await {
+            match self.read_version(loc, VersionSelector::Latest).await {
                 Err(UNDECIDABLE) => {}
-                found => return Ok(found?.map(|(head, _)| head)),
+                found => return Ok(found?.map(|(header, _)| header)),
             }
         }
-        Ok(self.presumed_versions(spot).await?.first().copied())
+        Ok(self.presumed_versions(loc).await?.first().copied())
     }
 
     /// Returns all versions as a listing shows them, including undecidable ones.
-    pub(crate) async fn listed_versions(self: &Arc<Self>, spot: &Spot) -> Result<Vec<Head>, Error> {
+    pub(crate) async fn listed_versions(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+    ) -> Result<Vec<RecordHeader>, Error> {
         if self.has_majority() {
-            match self.versions(spot).await {
+            match self.read_history(loc).await {
                 Err(UNDECIDABLE) => {}
                 versions => return versions,
             }
         }
-        self.presumed_versions(spot).await
+        self.presumed_versions(loc).await
     }
 
     /// Whether enough drives are online for a leaseholder to complete a record.
     fn has_majority(&self) -> bool {
-        self.len() - self.away() > self.len() / 2
+        self.len() - self.offline_count() > self.len() / 2
     }
 
-    async fn presumed_versions(&self, spot: &Spot) -> Result<Vec<Head>, Error> {
-        let request = RowsRequest {
-            raise: None,
-            slot: spot.slot,
-            register: Arc::clone(&spot.register),
-            want: Want::All,
+    async fn presumed_versions(&self, loc: &KeyLocation) -> Result<Vec<RecordHeader>, Error> {
+        let request = RecordsRequest {
+            raise_fence: None,
+            slot: loc.slot,
+            record_key: Arc::clone(&loc.record_key),
+            selector: VersionSelector::All,
         };
-        let places: Vec<usize> = (0..self.len()).collect();
-        let presume = |asked: &Asked| match asked.ballot.pending().is_empty() {
-            true => quorum::presumed_listing(&asked.ballot),
+        let drive_indices: Vec<usize> = (0..self.len()).collect();
+        let presume = |responses: &DriveResponses| match responses.votes.pending().is_empty() {
+            true => quorum::presumed_listing(&responses.votes),
             false => None,
         };
-        let (history, _) = self.ask(&request, &places, self.len(), presume).await?;
+        let (history, _) = self
+            .query_drives(&request, &drive_indices, self.len(), presume)
+            .await?;
         self.counters.count_presumed_listing();
-        let heads = history.versions.iter().map(|version| version.head);
-        Ok(heads.filter(|head| head.kind != Kind::Tombstone).collect())
+        let headers = history.versions.iter().map(|version| version.header);
+        Ok(headers
+            .filter(|header| header.kind != RecordKind::Tombstone)
+            .collect())
     }
 }

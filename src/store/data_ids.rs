@@ -6,37 +6,37 @@ use types::DataId;
 use crate::error::{Cause, Error};
 
 /// So many files in a row share their directories.
-const NEIGHBOURS: usize = 64;
+const IDS_PER_BATCH: usize = 64;
 
 /// Random ids. The first byte and the last one choose where a file is kept and where it is staged. Each of these directories
 /// is written once for all files that are synced together, so those two bytes stay the same for a while.
 #[derive(Default)]
-pub(crate) struct DataIds(Mutex<Neighbours>);
+pub(crate) struct DataIdGenerator(Mutex<Batch>);
 
 #[derive(Default)]
-struct Neighbours {
-    ends: (u8, u8),
-    left: usize,
+struct Batch {
+    directory_bytes: (u8, u8),
+    remaining: usize,
 }
 
-impl DataIds {
+impl DataIdGenerator {
     /// For bytes that get no file.
-    pub(crate) fn inline() -> Result<DataId, Error> {
+    pub(crate) fn next_inline() -> Result<DataId, Error> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).map_err(|_| Error::Unavailable(Cause::RandomSourceFailed))?;
         Ok(DataId::from_bytes(bytes))
     }
 
     /// For bytes that do.
-    pub(crate) fn in_file(&self) -> Result<DataId, Error> {
-        let mut bytes = Self::inline()?.to_bytes();
+    pub(crate) fn next_file(&self) -> Result<DataId, Error> {
+        let mut bytes = Self::next_inline()?.to_bytes();
         let [first, .., last] = &mut bytes;
-        let mut neighbours = self.0.lock();
-        if neighbours.left == 0 {
-            (neighbours.ends, neighbours.left) = ((*first, *last), NEIGHBOURS);
+        let mut batch = self.0.lock();
+        if batch.remaining == 0 {
+            (batch.directory_bytes, batch.remaining) = ((*first, *last), IDS_PER_BATCH);
         }
-        neighbours.left -= 1;
-        (*first, *last) = neighbours.ends;
+        batch.remaining -= 1;
+        (*first, *last) = batch.directory_bytes;
         Ok(DataId::from_bytes(bytes))
     }
 }
@@ -48,14 +48,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_in_a_row_share_a_directory_and_all_directories_are_used() {
-        let ids = DataIds::default();
-        let made: Vec<_> = (0..NEIGHBOURS * 8192)
-            .map(|_| ids.in_file().unwrap().to_bytes())
+    fn consecutive_ids_share_a_directory_and_all_directories_are_used() {
+        let ids = DataIdGenerator::default();
+        let generated: Vec<_> = (0..IDS_PER_BATCH * 8192)
+            .map(|_| ids.next_file().unwrap().to_bytes())
             .collect();
-        let ends = |ids: &[[u8; 16]]| BTreeSet::from_iter(ids.iter().map(|id| (id[0], id[15])));
-        assert!(made.chunks(NEIGHBOURS).all(|run| ends(run).len() == 1));
-        assert_eq!(BTreeSet::from_iter(made.iter().map(|id| id[0])).len(), 256);
-        assert_eq!(BTreeSet::from_iter(&made).len(), made.len());
+        let directories =
+            |ids: &[[u8; 16]]| BTreeSet::from_iter(ids.iter().map(|id| (id[0], id[15])));
+        assert!(
+            generated
+                .chunks(IDS_PER_BATCH)
+                .all(|run| directories(run).len() == 1)
+        );
+        assert_eq!(
+            BTreeSet::from_iter(generated.iter().map(|id| id[0])).len(),
+            256
+        );
+        assert_eq!(BTreeSet::from_iter(&generated).len(), generated.len());
     }
 }

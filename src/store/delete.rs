@@ -2,37 +2,40 @@
 
 use std::sync::Arc;
 
-use drive::Want;
-use quorum::Places;
-use types::{DataId, Etag, Head, Kind, Order, Placed, StorageClass, Timestamp, VersionId};
+use drive::VersionSelector;
+use quorum::DriveMask;
+use types::{
+    DataId, DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp,
+    VersionId,
+};
 
-use crate::decide::{Decided, Voices, decide_presuming};
 use crate::error::Error;
-use crate::expect::Expect;
-use crate::gates::Pass;
-use crate::holder::Lease;
-use crate::place::Spot;
-use crate::properties::Properties;
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::Lease;
+use crate::location::KeyLocation;
+use crate::metadata::ObjectMetadata;
+use crate::preconditions::Preconditions;
 use crate::put::Versioning;
-use crate::rewrite::bare_parcel;
+use crate::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
+use crate::rewrite::shardless_payload;
 use crate::set::ErasureSet;
 
 /// A deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Delete {
+pub struct DeleteParams {
     /// The bucket's versioning.
     pub versioning: Versioning,
     /// The version to be gone; without one, what deleting means in that bucket.
     pub version: Option<VersionId>,
     /// What must hold of the version it meets.
-    pub expect: Expect,
+    pub preconditions: Preconditions,
     /// Now, for people.
     pub now: Timestamp,
 }
 
 /// What a deletion did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Deleted {
+pub struct DeleteOutput {
     /// The version that was made (a marker) or taken away.
     pub version: Option<VersionId>,
     /// Whether that is, or was, a delete marker.
@@ -44,54 +47,72 @@ impl ErasureSet {
     /// nothing that was begun before shows itself afterwards.
     pub(crate) async fn delete(
         self: &Arc<Self>,
-        spot: &Spot,
-        delete: &Delete,
-    ) -> Result<Deleted, Error> {
-        let pass = self.holder.enter(&spot.register).await?;
-        let lease = self.holder.lease(spot.slot)?;
-        let delete = &Delete {
-            versioning: self.versioning(spot, lease, delete.versioning)?,
+        loc: &KeyLocation,
+        delete: &DeleteParams,
+    ) -> Result<DeleteOutput, Error> {
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let lease = self.leaseholder.lease(loc.slot)?;
+        let delete = &DeleteParams {
+            versioning: self.effective_versioning(loc, lease, delete.versioning)?,
             ..delete.clone()
         };
-        let want = match (delete.version, delete.versioning) {
-            (Some(VersionId::Born(born)), _) => Want::Born(born),
-            (Some(VersionId::Null), _) | (None, Versioning::Off) => Want::Null,
-            (None, _) => Want::Latest,
+        let selector = match (delete.version, delete.versioning) {
+            (Some(VersionId::Versioned(created_seq)), _) => VersionSelector::CreatedAt(created_seq),
+            (Some(VersionId::Null), _) | (None, Versioning::Off) => VersionSelector::Null,
+            (None, _) => VersionSelector::Latest,
         };
-        let mut decided =
-            decide_presuming(self, &pass, &spot.register, spot.slot, want, Voices::Quorum).await?;
-        let mut sure = true;
-        if want == Want::Null && decided.history.current().is_none() {
-            (decided, sure) = self.hear_all(&pass, spot, delete, decided).await?;
+        let mut recovered = recover_key_presuming(
+            self,
+            &guard,
+            &loc.record_key,
+            loc.slot,
+            selector,
+            WaitFor::Quorum,
+        )
+        .await?;
+        let mut confirmed = true;
+        if selector == VersionSelector::Null && recovered.history.current().is_none() {
+            (recovered, confirmed) = self.confirm_absent(&guard, loc, delete, recovered).await?;
         }
-        decided.check(&delete.expect)?;
-        let Decided { lease, history, .. } = decided;
-        let current = history.current().map(|current| current.head);
-        let head = match (delete.version, delete.versioning, current) {
+        recovered.check_preconditions(&delete.preconditions)?;
+        let RecoveredKey { lease, history, .. } = recovered;
+        let current = history.current().map(|current| current.header);
+        let header = match (delete.version, delete.versioning, current) {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {
-                self.marker(delete, history.prev().unwrap_or(Order::ZERO))
+                self.marker_header(delete, history.prev().unwrap_or(SequenceNumber::ZERO))
             }
-            (_, _, Some(current)) => self.tombstone(&current, delete.now),
-            (_, _, None) if !sure => {
-                let (version, prev) = (VersionId::Null, history.prev().unwrap_or(Order::ZERO));
-                self.bare(Kind::Tombstone, version, Order::ZERO, prev, delete.now)
+            (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
+            (_, _, None) if !confirmed => {
+                let (version, prev) = (
+                    VersionId::Null,
+                    history.prev().unwrap_or(SequenceNumber::ZERO),
+                );
+                self.shardless_header(
+                    RecordKind::Tombstone,
+                    version,
+                    SequenceNumber::ZERO,
+                    prev,
+                    delete.now,
+                )
             }
             (version, _, None) => {
-                return Ok(Deleted {
+                return Ok(DeleteOutput {
                     version,
                     marker: false,
                 });
             }
         };
-        let was_marker = current.is_some_and(|current| current.kind == Kind::Marker);
-        let nothing = Properties::default();
-        let head = self.put_row(spot, pass, lease, head, &nothing).await?;
-        Ok(match head.kind {
-            Kind::Marker => Deleted {
-                version: Some(head.version),
+        let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
+        let empty = ObjectMetadata::default();
+        let header = self
+            .commit_shardless(loc, guard, lease, header, &empty)
+            .await?;
+        Ok(match header.kind {
+            RecordKind::DeleteMarker => DeleteOutput {
+                version: Some(header.version),
                 marker: true,
             },
-            _ => Deleted {
+            _ => DeleteOutput {
                 version: delete.version,
                 marker: was_marker,
             },
@@ -102,74 +123,101 @@ impl ErasureSet {
     /// written that a put which was cut off would be older than: it may be on drives that no read
     /// quorum met, and be finished by a later touch. `false` if not all answer soon; then what is decided
     /// tells where in the history a tombstone has its place.
-    async fn hear_all(
+    async fn confirm_absent(
         self: &Arc<Self>,
-        pass: &Pass,
-        spot: &Spot,
-        delete: &Delete,
-        decided: Decided,
-    ) -> Result<(Decided, bool), Error> {
-        let (register, slot) = (&spot.register, spot.slot);
-        let heard = decide_presuming(self, pass, register, slot, Want::Null, Voices::AllSoon).await;
-        if let Ok(heard) = heard {
-            return Ok((heard, true));
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        delete: &DeleteParams,
+        recovered: RecoveredKey,
+    ) -> Result<(RecoveredKey, bool), Error> {
+        let (record_key, slot) = (&loc.record_key, loc.slot);
+        let from_all = recover_key_presuming(
+            self,
+            guard,
+            record_key,
+            slot,
+            VersionSelector::Null,
+            WaitFor::AllWithTimeout,
+        )
+        .await;
+        if let Ok(from_all) = from_all {
+            return Ok((from_all, true));
         }
         if delete.versioning == Versioning::Off {
-            return Ok((decided, false));
+            return Ok((recovered, false));
         }
-        let mut decided =
-            decide_presuming(self, pass, register, slot, Want::All, Voices::Quorum).await?;
-        let null = |version: &quorum::Decided| version.head.version == VersionId::Null;
-        decided.history.versions.retain(null);
-        Ok((decided, false))
+        let mut recovered = recover_key_presuming(
+            self,
+            guard,
+            record_key,
+            slot,
+            VersionSelector::All,
+            WaitFor::Quorum,
+        )
+        .await?;
+        let is_null = |version: &quorum::DecidedRecord| version.header.version == VersionId::Null;
+        recovered.history.versions.retain(is_null);
+        Ok((recovered, false))
     }
 
     /// Orders and commits a row without bytes.
-    pub(crate) async fn put_row(
+    pub(crate) async fn commit_shardless(
         self: &Arc<Self>,
-        spot: &Spot,
-        pass: Pass,
+        loc: &KeyLocation,
+        guard: KeyGuard,
         lease: Lease,
-        head: Head,
-        properties: &Properties,
-    ) -> Result<Head, Error> {
-        let parcel = bare_parcel(
+        header: RecordHeader,
+        metadata: &ObjectMetadata,
+    ) -> Result<RecordHeader, Error> {
+        let payload = shardless_payload(
             self,
-            &spot.register,
-            head,
-            properties,
-            Places::all(self.len()),
+            &loc.record_key,
+            header,
+            metadata,
+            DriveMask::all(self.len()),
         );
-        self.commit(pass, lease, parcel).await
+        self.commit(guard, lease, payload).await
     }
 
-    fn marker(&self, delete: &Delete, prev: Order) -> Head {
+    fn marker_header(&self, delete: &DeleteParams, prev: SequenceNumber) -> RecordHeader {
         let version = match delete.versioning {
-            Versioning::Enabled => VersionId::Born(Order::ZERO),
+            Versioning::Enabled => VersionId::Versioned(SequenceNumber::ZERO),
             Versioning::Off | Versioning::Suspended => VersionId::Null,
         };
-        self.bare(Kind::Marker, version, Order::ZERO, prev, delete.now)
+        self.shardless_header(
+            RecordKind::DeleteMarker,
+            version,
+            SequenceNumber::ZERO,
+            prev,
+            delete.now,
+        )
     }
 
     /// What takes a version away.
-    pub(crate) fn tombstone(&self, of: &Head, now: Timestamp) -> Head {
-        self.bare(Kind::Tombstone, of.version, of.born, of.prev, now)
+    pub(crate) fn tombstone_header(&self, target: &RecordHeader, now: Timestamp) -> RecordHeader {
+        self.shardless_header(
+            RecordKind::Tombstone,
+            target.version,
+            target.created_seq,
+            target.prev,
+            now,
+        )
     }
 
     /// A head without bytes. A birth of zero means: born by this row.
-    pub(crate) fn bare(
+    pub(crate) fn shardless_header(
         &self,
-        kind: Kind,
+        kind: RecordKind,
         version: VersionId,
-        born: Order,
-        prev: Order,
+        created_seq: SequenceNumber,
+        prev: SequenceNumber,
         now: Timestamp,
-    ) -> Head {
-        Head {
+    ) -> RecordHeader {
+        RecordHeader {
             kind,
             version,
-            born,
-            order: Order::ZERO,
+            created_seq,
+            seq: SequenceNumber::ZERO,
             prev,
             size: 0,
             modified: now,
@@ -178,8 +226,8 @@ impl ErasureSet {
             rotation: 0,
             write_set: types::WriteSet::Any,
             class: StorageClass::Standard,
-            placed: Placed::Nowhere,
-            data: DataId::from_bytes([0; 16]),
+            location: DataLocation::None,
+            data_id: DataId::from_bytes([0; 16]),
         }
     }
 }

@@ -5,7 +5,7 @@ use crc_fast::{CrcAlgorithm, Digest as Crc};
 use erasure::Md5;
 
 use crate::error::{Cause, Error};
-use crate::md5::{Md5Lanes, Md5Stream};
+use crate::md5::{Md5Pool, Md5Stream};
 
 /// MD5 of a document.
 pub fn md5_of(bytes: &[u8]) -> [u8; 16] {
@@ -22,22 +22,22 @@ pub(crate) struct Digests {
 
 impl Digests {
     /// MD5 and CRC of a small body, at once. The MD5 is of other bytes, if `summed` are some.
-    pub(crate) fn small(pieces: &[Bytes], summed: Option<&[Bytes]>) -> ([u8; 16], u64) {
+    pub(crate) fn compute(chunks: &[Bytes], md5_input: Option<&[Bytes]>) -> ([u8; 16], u64) {
         let mut md5 = Md5::new();
         let mut crc = Crc::new(CrcAlgorithm::Crc64Nvme);
-        for piece in summed.unwrap_or(pieces) {
-            md5.update(piece);
+        for chunk in md5_input.unwrap_or(chunks) {
+            md5.update(chunk);
         }
-        for piece in pieces {
-            crc.update(piece);
+        for chunk in chunks {
+            crc.update(chunk);
         }
         (md5.finalize(), crc.finalize())
     }
 
     /// Digests of nothing yet.
-    pub(crate) fn new(lanes: &Md5Lanes) -> Self {
+    pub(crate) fn new(pool: &Md5Pool) -> Self {
         Self {
-            md5: lanes.stream(),
+            md5: pool.stream(),
             crc: Crc::new(CrcAlgorithm::Crc64Nvme),
         }
     }
@@ -45,13 +45,13 @@ impl Digests {
     /// Takes in more bytes; waits while the hash is too far behind. The MD5 is of other bytes, if `summed` are some.
     pub(crate) async fn update(
         &mut self,
-        pieces: Vec<Bytes>,
-        summed: Option<Vec<Bytes>>,
+        chunks: Vec<Bytes>,
+        md5_input: Option<Vec<Bytes>>,
     ) -> Result<(), Error> {
-        for piece in &pieces {
-            self.crc.update(piece);
+        for chunk in &chunks {
+            self.crc.update(chunk);
         }
-        match self.md5.update(summed.unwrap_or(pieces)).await {
+        match self.md5.update(md5_input.unwrap_or(chunks)).await {
             true => Ok(()),
             false => Err(Error::Unavailable(Cause::HashFailed)),
         }
@@ -70,28 +70,28 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn pieces_add_up() {
+    async fn incremental_digests_match_one_shot_digests() {
         let body: Vec<u8> = (0..300_000u32)
             .map(|at| u8::try_from(at % 253).unwrap())
             .collect();
-        let whole = Digests::small(&[Bytes::copy_from_slice(&body)], None);
-        let lanes = Md5Lanes::new();
-        let mut digests = Digests::new(&lanes);
+        let expected = Digests::compute(&[Bytes::copy_from_slice(&body)], None);
+        let pool = Md5Pool::new();
+        let mut digests = Digests::new(&pool);
         for block in body.chunks(100_001) {
-            let pieces = block.chunks(33_333).map(Bytes::copy_from_slice).collect();
-            digests.update(pieces, None).await.unwrap();
+            let chunks = block.chunks(33_333).map(Bytes::copy_from_slice).collect();
+            digests.update(chunks, None).await.unwrap();
         }
-        assert_eq!(digests.finish().await.unwrap(), whole);
+        assert_eq!(digests.finish().await.unwrap(), expected);
         assert_eq!(md5_of(&[])[..4], [0xd4, 0x1d, 0x8c, 0xd9]);
         let (a, b) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
-        let mut apart = Digests::new(&lanes);
-        apart
+        let mut separate = Digests::new(&pool);
+        separate
             .update(vec![a.clone()], Some(vec![b.clone()]))
             .await
             .unwrap();
-        let (md5, crc) = apart.finish().await.unwrap();
+        let (md5, crc) = separate.finish().await.unwrap();
         let (a, b) = ([a], [b]);
-        assert_eq!((md5, crc), Digests::small(&a, Some(&b)));
-        assert_eq!((md5, crc), (md5_of(b"b"), Digests::small(&a, None).1));
+        assert_eq!((md5, crc), Digests::compute(&a, Some(&b)));
+        assert_eq!((md5, crc), (md5_of(b"b"), Digests::compute(&a, None).1));
     }
 }

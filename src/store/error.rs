@@ -47,7 +47,7 @@ pub enum Error {
     },
     /// A stored name breaks the rules of names: damage.
     #[error("a stored name is damaged in bucket {0:?}")]
-    Name(BucketId),
+    CorruptName(BucketId),
 }
 
 /// The cause of an [`Error::Unavailable`].

@@ -4,61 +4,61 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use drive::{Drive, Register, Row, RowsRequest, Want};
+use drive::{Drive, Record, RecordKey, RecordsRequest, VersionSelector};
 use erasure::{Layout, ShardKey, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use quorum::ReadDecision;
 use tokio::runtime::Handle;
 use tracing::Instrument;
-use types::{ByteRange, DataId, Head, Kind, Placed, Slot, VersionId};
+use types::{ByteRange, DataId, DataLocation, RecordHeader, RecordKind, Slot, VersionId};
 
-use crate::apart::apart;
-use crate::binding;
-use crate::decide::{decide, scope};
-use crate::errand::{Outcome, Work};
 use crate::error::Error;
+use crate::forward::UNEXPECTED_MESSAGE;
 use crate::inline;
-use crate::place::Spot;
-use crate::properties::{Extent, Properties};
-use crate::rewrite::find_row;
-use crate::set::{Asked, ErasureSet};
-use crate::shards::{Proof, Readers, Shards};
-use crate::travel::ODD;
+use crate::location::KeyLocation;
+use crate::messages::{ForwardedResponse, KeyOp};
+use crate::metadata::{Extent, ObjectMetadata};
+use crate::offload::poll_on_thread;
+use crate::recovery::{quorum_scope, recover_key};
+use crate::rewrite::fetch_record;
+use crate::set::{DriveResponses, ErasureSet};
+use crate::shards::{ExtentReader, ShardReaders, Verification};
+use crate::version_mac;
 
 /// Stripes read at once for a client, the one it waits for among them.
 const READ_AHEAD: usize = 2;
 /// With more bodies than this on their way each reads only what it sends: the others keep the
 /// drives busy, and memory stays bounded.
-const AHEAD_BODIES_MAX: usize = 16;
+const MAX_READ_AHEAD_BODIES: usize = 16;
 /// Bodies read by threads of their own, at most: each holds some ten blocks.
-const APART_BODIES_MAX: usize = 8;
+const MAX_OFFLOADED_BODIES: usize = 8;
 /// Shorter ranges are sent before a thread of their own has begun to read.
-const APART_LEN_MIN: u64 = 4 << 20;
+const MIN_OFFLOAD_LEN: u64 = 4 << 20;
 
 /// A version that was found, and the way to its bytes.
-pub struct Found {
+pub struct StoredVersion {
     /// Its head.
-    pub head: Head,
+    pub header: RecordHeader,
     /// Everything else.
-    pub properties: Properties,
+    pub metadata: ObjectMetadata,
     /// The head by which drives are asked for more: callers may unveil the entity tag of theirs.
-    stored: Head,
+    stored_header: RecordHeader,
     set: Arc<ErasureSet>,
-    spot: Spot,
+    loc: KeyLocation,
     /// The frames of an inline object, by place, as far as they came with the answers.
     frames: Vec<Option<Bytes>>,
     /// They hold the files of the first range that is read, which may be unlisted by a second try.
-    readers: OnceLock<Readers>,
+    readers: OnceLock<ShardReaders>,
     /// Whether it may be looked up again. Not by a holder that has the key's turn: it would wait for itself.
     may_look_up: bool,
 }
 
 /// Where a read decision leads.
-enum Lead {
-    Return(Option<Head>),
-    Reask(usize),
-    Holder,
+enum ReadStep {
+    Return(Option<RecordHeader>),
+    Requery(usize),
+    Forward,
     Widen,
 }
 
@@ -66,177 +66,197 @@ impl ErasureSet {
     /// Finds a version: the current one, or the one named. Delete markers are errors here.
     pub(crate) async fn find(
         self: &Arc<Self>,
-        spot: &Spot,
+        loc: &KeyLocation,
         version: Option<VersionId>,
-    ) -> Result<Found, Error> {
-        let want = want_of(version);
-        let mut lost = None;
-        let (head, asked, row) = loop {
-            let found = self.look(spot, want).await?;
-            let (head, asked) = found.ok_or_else(|| missing(version))?;
-            if head.kind == Kind::Marker {
+    ) -> Result<StoredVersion, Error> {
+        let selector = selector_for(version);
+        let mut retried = None;
+        let (header, responses, record) = loop {
+            let found = self.read_version(loc, selector).await?;
+            let (header, responses) = found.ok_or_else(|| not_found_error(version))?;
+            if header.kind == RecordKind::DeleteMarker {
                 return Err(Error::DeleteMarker {
-                    version: head.version,
-                    modified: head.modified,
+                    version: header.version,
+                    modified: header.modified,
                 });
             }
-            match self.row(spot, &head, &asked).await {
+            match self.load_record(loc, &header, &responses).await {
                 // Replaced after it was found, it has lost its row and not damaged it.
-                Err(Error::Damaged) if lost != Some(head.order) => lost = Some(head.order),
-                row => break (head, asked, row?),
+                Err(Error::Damaged) if retried != Some(header.seq) => retried = Some(header.seq),
+                record => break (header, responses, record?),
             }
         };
-        let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-        if let Some(binder) = self.binder.get()
-            && binding::check(binder, &head, &properties).is_err()
+        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        if let Some(version_mac) = self.version_mac.get()
+            && version_mac::verify(version_mac, &header, &metadata).is_err()
         {
             tracing::error!(
-                object = self.object_name(&spot.register),
+                object = self.object_name(&loc.record_key),
                 "an encrypted version is not what was written"
             );
             return Err(Error::Damaged);
         }
-        Ok(Found {
-            head,
-            properties,
-            stored: head,
+        Ok(StoredVersion {
+            header,
+            metadata,
+            stored_header: header,
             set: Arc::clone(self),
-            spot: spot.clone(),
-            frames: frames_of(&head, &asked),
+            loc: loc.clone(),
+            frames: inline_frames(&header, &responses),
             readers: OnceLock::new(),
             may_look_up: true,
         })
     }
 
     /// The decided row of what is wanted, by rule 7, with the holder's help where it is needed.
-    pub(crate) async fn look(
+    pub(crate) async fn read_version(
         self: &Arc<Self>,
-        spot: &Spot,
-        want: Want,
-    ) -> Result<Option<(Head, Asked)>, Error> {
-        let mut want = want;
+        loc: &KeyLocation,
+        selector: VersionSelector,
+    ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
+        let mut selector = selector;
         loop {
-            let request = RowsRequest {
-                raise: None,
-                slot: spot.slot,
-                register: Arc::clone(&spot.register),
-                want,
+            let request = RecordsRequest {
+                raise_fence: None,
+                slot: loc.slot,
+                record_key: Arc::clone(&loc.record_key),
+                selector,
             };
-            let first = self.standard.read_quorum().max(self.standard.data());
-            let lead = |asked: &Asked| match quorum::read(&asked.ballot, scope(want)) {
-                ReadDecision::Return(decided) => Some(Lead::Return(decided.map(|row| row.head))),
-                ReadDecision::Reask { place } => Some(Lead::Reask(place)),
-                ReadDecision::Widen => Some(Lead::Widen),
-                ReadDecision::AskHolder if asked.ballot.pending().is_empty() => Some(Lead::Holder),
+            let initial = self.standard.read_quorum().max(self.standard.data());
+            let step = |responses: &DriveResponses| match quorum::decide_read(
+                &responses.votes,
+                quorum_scope(selector),
+            ) {
+                ReadDecision::Return(decided) => {
+                    Some(ReadStep::Return(decided.map(|record| record.header)))
+                }
+                ReadDecision::Reread { drive_index } => Some(ReadStep::Requery(drive_index)),
+                ReadDecision::ReadAllVersions => Some(ReadStep::Widen),
+                ReadDecision::Forward if responses.votes.pending().is_empty() => {
+                    Some(ReadStep::Forward)
+                }
                 // The leaseholder can tell a damaged record from an unavailable drive.
-                ReadDecision::Wait if asked.saw_corruption && asked.ballot.pending().is_empty() => {
-                    Some(Lead::Holder)
+                ReadDecision::Wait
+                    if responses.saw_corruption && responses.votes.pending().is_empty() =>
+                {
+                    Some(ReadStep::Forward)
                 }
-                ReadDecision::AskHolder | ReadDecision::Wait => None,
+                ReadDecision::Forward | ReadDecision::Wait => None,
             };
-            let places = spot.places(self.standard);
-            let (lead, asked) = self.ask(&request, &places, first, lead).await?;
-            match lead {
-                Lead::Return(head) => return Ok(head.map(|head| (head, asked))),
-                Lead::Widen => want = Want::All,
-                Lead::Reask(place) => {
-                    if let Some(head) = self.ask_again(&request, place, &asked).await {
-                        return Ok(head.map(|head| (head, asked)));
+            let drive_indices = loc.drives_in_shard_order(self.standard);
+            let (step, responses) = self
+                .query_drives(&request, &drive_indices, initial, step)
+                .await?;
+            match step {
+                ReadStep::Return(header) => return Ok(header.map(|header| (header, responses))),
+                ReadStep::Widen => selector = VersionSelector::All,
+                ReadStep::Requery(drive_index) => {
+                    if let Some(header) = self.requery(&request, drive_index, &responses).await {
+                        return Ok(header.map(|header| (header, responses)));
                     }
-                    return self.ask_holder(spot, want).await;
+                    return self.read_via_leaseholder(loc, selector).await;
                 }
-                Lead::Holder => return self.ask_holder(spot, want).await,
+                ReadStep::Forward => return self.read_via_leaseholder(loc, selector).await,
             }
         }
     }
 
     /// Asks one drive once more. `None` if that does not decide.
-    async fn ask_again(
+    async fn requery(
         &self,
-        request: &RowsRequest,
-        place: usize,
-        asked: &Asked,
-    ) -> Option<Option<Head>> {
-        let rows = self.drives.get(place)?.rows(request.clone()).await.ok()?;
-        let sightings = self.sightings(request.slot, &rows);
-        match quorum::reasked(&asked.ballot, scope(request.want), &sightings) {
-            ReadDecision::Return(decided) => Some(decided.map(|row| row.head)),
+        request: &RecordsRequest,
+        drive_index: usize,
+        responses: &DriveResponses,
+    ) -> Option<Option<RecordHeader>> {
+        let records = self
+            .drives
+            .get(drive_index)?
+            .read_records(request.clone())
+            .await
+            .ok()?;
+        let replicas = self.replica_records(request.slot, &records);
+        match quorum::decide_reread(&responses.votes, quorum_scope(request.selector), &replicas) {
+            ReadDecision::Return(decided) => Some(decided.map(|record| record.header)),
             _ => None,
         }
     }
 
     /// What the holder, under its fence, finds to be true (rule 5).
-    async fn ask_holder(
+    async fn read_via_leaseholder(
         self: &Arc<Self>,
-        spot: &Spot,
-        want: Want,
-    ) -> Result<Option<(Head, Asked)>, Error> {
-        if self.holder.holds(spot.slot) {
-            let done = self.decide_current(spot, want).await;
-            if self.stands(spot.slot, &done) {
-                return done;
+        loc: &KeyLocation,
+        selector: VersionSelector,
+    ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
+        if self.leaseholder.holds(loc.slot) {
+            let result = self.read_version_fenced(loc, selector).await;
+            if self.is_final_result(loc.slot, &result) {
+                return result;
             }
         }
-        match self.send(spot, Work::Look(want)).await? {
-            Outcome::Current(head) => Ok(head.map(|head| (head, Asked::nothing(self.len())))),
-            _ => Err(ODD),
+        match self.dispatch(loc, KeyOp::ReadVersion(selector)).await? {
+            ForwardedResponse::Current(header) => {
+                Ok(header.map(|header| (header, DriveResponses::new(self.len()))))
+            }
+            _ => Err(UNEXPECTED_MESSAGE),
         }
     }
 
     /// The same, if this process is the holder.
-    pub(crate) async fn decide_current(
+    pub(crate) async fn read_version_fenced(
         self: &Arc<Self>,
-        spot: &Spot,
-        want: Want,
-    ) -> Result<Option<(Head, Asked)>, Error> {
-        let pass = self.holder.enter(&spot.register).await?;
-        let decided = decide(self, &pass, &spot.register, spot.slot, want).await?;
-        let current = decided.history.current().map(|current| current.head);
-        Ok(current.map(|head| (head, decided.asked)))
+        loc: &KeyLocation,
+        selector: VersionSelector,
+    ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let recovered = recover_key(self, &guard, &loc.record_key, loc.slot, selector).await?;
+        let current = recovered.history.current().map(|current| current.header);
+        Ok(current.map(|header| (header, recovered.responses)))
     }
 
     /// The whole row of a head that was decided.
-    pub(crate) async fn row(
+    pub(crate) async fn load_record(
         self: &Arc<Self>,
-        spot: &Spot,
-        head: &Head,
-        asked: &Asked,
-    ) -> Result<Arc<Row>, Error> {
-        if let Some(row) = (0..self.len()).find_map(|place| asked.copy(place, head)?.row.clone()) {
-            return Ok(row);
+        loc: &KeyLocation,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+    ) -> Result<Arc<Record>, Error> {
+        if let Some(record) = (0..self.len())
+            .find_map(|drive_index| responses.replica(drive_index, header)?.record.clone())
+        {
+            return Ok(record);
         }
-        find_row(self, &spot.register, spot.slot, head).await
+        fetch_record(self, &loc.record_key, loc.slot, header).await
     }
 
     /// Begins to read shard files: they stay as long as they are read.
-    fn readers(&self, files: &Arc<[DataId]>) -> Readers {
-        let begin = |drive: &Arc<dyn Drive>| drive.read_shards(Arc::clone(files));
-        self.drives.iter().map(begin).collect()
+    fn open_readers(&self, files: &Arc<[DataId]>) -> ShardReaders {
+        let open = |drive: &Arc<dyn Drive>| drive.read_shards(Arc::clone(files));
+        self.drives.iter().map(open).collect()
     }
 
     /// The way to an extent's shard files.
-    pub(crate) fn shards(
+    pub(crate) fn extent_reader(
         self: &Arc<Self>,
-        register: &Arc<Register>,
+        record_key: &Arc<RecordKey>,
         slot: Slot,
         extent: &Extent,
-    ) -> Shards {
-        let readers = self.readers(&[extent.data].into());
-        self.shards_of(readers, register, slot, extent)
+    ) -> ExtentReader {
+        let readers = self.open_readers(&[extent.data].into());
+        self.extent_reader_with(readers, record_key, slot, extent)
     }
 
-    fn shards_of(
+    fn extent_reader_with(
         self: &Arc<Self>,
-        readers: Readers,
-        register: &Arc<Register>,
+        readers: ShardReaders,
+        record_key: &Arc<RecordKey>,
         slot: Slot,
         extent: &Extent,
-    ) -> Shards {
-        Shards {
+    ) -> ExtentReader {
+        ExtentReader {
             set: Arc::clone(self),
             readers,
-            proof: Proof::Frames,
-            register: Arc::clone(register),
+            verification: Verification::FrameChecksums,
+            record_key: Arc::clone(record_key),
             slot,
             data: extent.data,
             geometry: extent.geometry,
@@ -248,7 +268,7 @@ impl ErasureSet {
 }
 
 /// What it is when the version that was asked for is not there.
-pub(crate) fn missing(version: Option<VersionId>) -> Error {
+pub(crate) fn not_found_error(version: Option<VersionId>) -> Error {
     match version {
         None => Error::NoSuchKey,
         Some(_) => Error::NoSuchVersion,
@@ -256,34 +276,34 @@ pub(crate) fn missing(version: Option<VersionId>) -> Error {
 }
 
 /// The rows that decide a version.
-pub(crate) fn want_of(version: Option<VersionId>) -> Want {
+pub(crate) fn selector_for(version: Option<VersionId>) -> VersionSelector {
     match version {
-        None => Want::Latest,
-        Some(VersionId::Null) => Want::Null,
-        Some(VersionId::Born(born)) => Want::Born(born),
+        None => VersionSelector::Latest,
+        Some(VersionId::Null) => VersionSelector::Null,
+        Some(VersionId::Versioned(created_seq)) => VersionSelector::CreatedAt(created_seq),
     }
 }
 
 /// The inline frames that came with the answers, by place.
-fn frames_of(head: &Head, asked: &Asked) -> Vec<Option<Bytes>> {
-    let frame = |place| asked.copy(place, head)?.inline.clone();
-    (0..asked.rows.len()).map(frame).collect()
+fn inline_frames(header: &RecordHeader, responses: &DriveResponses) -> Vec<Option<Bytes>> {
+    let frame = |drive_index| responses.replica(drive_index, header)?.inline.clone();
+    (0..responses.records.len()).map(frame).collect()
 }
 
-impl Found {
+impl StoredVersion {
     /// A version whose row was read already; its bytes are asked of the drives.
-    pub(crate) fn of(
+    pub(crate) fn new(
         set: &Arc<ErasureSet>,
-        whose: &inline::Whose,
-        head: Head,
-        properties: Properties,
+        key_ref: &inline::KeyRef,
+        header: RecordHeader,
+        metadata: ObjectMetadata,
     ) -> Self {
         Self {
-            head,
-            properties,
-            stored: head,
+            header,
+            metadata,
+            stored_header: header,
             set: Arc::clone(set),
-            spot: Spot::bare(Arc::clone(&whose.register), whose.slot),
+            loc: KeyLocation::without_rotation(Arc::clone(&key_ref.record_key), key_ref.slot),
             frames: vec![None; set.len()],
             readers: OnceLock::new(),
             may_look_up: false,
@@ -299,103 +319,110 @@ impl Found {
     /// The bytes of a range, streamed. What was found is read to its end, even if it is replaced or
     /// deleted meanwhile. An error ends the stream: the body is then short.
     pub fn stream(self, range: ByteRange) -> impl Stream<Item = Result<Bytes, Error>> + Send {
-        Arc::new(self).stream_by(range, Proof::Frames)
+        Arc::new(self).stream_with(range, Verification::FrameChecksums)
     }
 
     /// The same, with this proof. A later range must lie within the first.
-    pub fn stream_by(
+    pub fn stream_with(
         self: Arc<Self>,
         range: ByteRange,
-        proof: Proof,
+        verification: Verification,
     ) -> impl Stream<Item = Result<Bytes, Error>> + Send {
         let mut start = 0;
-        let mut jobs = Vec::new();
-        for extent in self.properties.extents.clone() {
+        let mut ranges = Vec::new();
+        for extent in self.metadata.extents.clone() {
             let end = start + extent.size;
-            let within = ByteRange {
+            let extent_range = ByteRange {
                 start: range.start.clamp(start, end) - start,
                 end: range.end.clamp(start, end) - start,
             };
             start = end;
-            if !within.is_empty() {
-                jobs.push((extent, within));
+            if !extent_range.is_empty() {
+                ranges.push((extent, extent_range));
             }
         }
-        let in_files = jobs.iter().map(|(extent, _)| extent);
-        let in_files = in_files.filter(|extent| extent.placed == Placed::File);
+        let in_files = ranges.iter().map(|(extent, _)| extent);
+        let in_files = in_files.filter(|extent| extent.data_location == DataLocation::File);
         let files: Arc<[DataId]> = in_files.map(|extent| extent.data).collect();
         let readers = match files.is_empty() {
             true => [].into(),
-            false => Arc::clone(self.readers.get_or_init(|| self.set.readers(&files))),
+            false => Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files))),
         };
-        stream::iter(jobs).flat_map(move |(extent, within)| {
-            Arc::clone(&self).extent(Arc::clone(&readers), extent, within, proof)
+        stream::iter(ranges).flat_map(move |(extent, extent_range)| {
+            Arc::clone(&self).stream_extent(
+                Arc::clone(&readers),
+                extent,
+                extent_range,
+                verification,
+            )
         })
     }
 
     /// The bytes of a range, if they came with the rows. They are not proven: that is left to the caller.
-    pub fn at_hand(&self, range: ByteRange) -> Option<Vec<Bytes>> {
-        match &self.properties.extents[..] {
-            [extent] if extent.placed == Placed::Inline => {
-                Some(slice(inline::unproven(extent, &self.frames)?, range))
-            }
+    pub fn unverified_inline_data(&self, range: ByteRange) -> Option<Vec<Bytes>> {
+        match &self.metadata.extents[..] {
+            [extent] if extent.data_location == DataLocation::Inline => Some(slice(
+                inline::unverified_data_shards(extent, &self.frames)?,
+                range,
+            )),
             _ => None,
         }
     }
 
     /// The bytes of a range within one extent.
-    fn extent(
+    fn stream_extent(
         self: Arc<Self>,
-        readers: Readers,
+        readers: ShardReaders,
         extent: Extent,
         range: ByteRange,
-        proof: Proof,
+        verification: Verification,
     ) -> stream::BoxStream<'static, Result<Bytes, Error>> {
-        if extent.placed == Placed::Inline {
+        if extent.data_location == DataLocation::Inline {
             let read = async move {
                 inline::read(
                     &self.set,
-                    &self.place(),
+                    &self.key_ref(),
                     &extent,
-                    &self.stored,
+                    &self.stored_header,
                     &self.frames,
                 )
                 .await
             };
-            let cut = move |whole: Result<Vec<Bytes>, Error>| {
+            let trim = move |whole: Result<Vec<Bytes>, Error>| {
                 stream::iter(match whole {
-                    Ok(pieces) => slice(pieces, range).into_iter().map(Ok).collect(),
+                    Ok(chunks) => slice(chunks, range).into_iter().map(Ok).collect(),
                     Err(error) => vec![Err(error)],
                 })
             };
-            return stream::once(read).map(cut).flatten().boxed();
+            return stream::once(read).map(trim).flatten().boxed();
         }
         let set = &self.set;
-        let shards = Shards {
-            proof,
-            ..set.shards_of(readers, &self.spot.register, self.spot.slot, &extent)
+        let shards = ExtentReader {
+            verification,
+            ..set.extent_reader_with(readers, &self.loc.record_key, self.loc.slot, &extent)
         };
-        let whole = proof == Proof::Frames && range == ByteRange::whole(extent.size);
-        let sending = Sending::begin(&self.set);
-        let ahead = sending.ahead();
-        let alone = range.len() >= APART_LEN_MIN && sending.has_a_core();
+        let whole =
+            verification == Verification::FrameChecksums && range == ByteRange::full(extent.size);
+        let active = ActiveRead::start(&self.set);
+        let read_ahead = active.read_ahead();
+        let offload = range.len() >= MIN_OFFLOAD_LEN && active.has_spare_core();
         let spans: Vec<_> = shards.layout.spans(range).collect();
-        let source = Arc::new(Source {
-            found: self,
+        let source = Arc::new(ExtentSource {
+            version: self,
             extent: extent.clone(),
             shards: Mutex::new(shards),
         });
         let blocks = stream::iter(spans)
             .map(move |span| Arc::clone(&source).read(span))
-            .buffered(ahead);
+            .buffered(read_ahead);
         let mut check =
             whole.then(|| (crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme), 0));
-        let pieces = blocks.map(move |block| {
-            let (_sending, pieces) = (&sending, block?);
+        let chunks = blocks.map(move |block| {
+            let (_active, chunks) = (&active, block?);
             if let Some((crc, seen)) = &mut check {
-                for piece in &pieces {
-                    crc.update(piece);
-                    *seen += u64::try_from(piece.len()).unwrap_or(u64::MAX);
+                for chunk in &chunks {
+                    crc.update(chunk);
+                    *seen += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
                 }
                 // The last block is held back if the whole does not add up.
                 if *seen == extent.size && crc.finalize() != extent.crc {
@@ -403,37 +430,37 @@ impl Found {
                     return Err(Error::Damaged);
                 }
             }
-            Ok(pieces)
+            Ok(chunks)
         });
         let flat = |block: Result<Vec<Bytes>, Error>| {
             stream::iter(match block {
-                Ok(pieces) => pieces.into_iter().map(Ok).collect(),
+                Ok(chunks) => chunks.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error)],
             })
         };
-        match alone {
-            true => apart(pieces).map(flat).flatten().boxed(),
-            false => pieces.map(flat).flatten().boxed(),
+        match offload {
+            true => poll_on_thread(chunks).map(flat).flatten().boxed(),
+            false => chunks.map(flat).flatten().boxed(),
         }
     }
 
-    fn place(&self) -> inline::Whose {
-        inline::Whose {
-            register: Arc::clone(&self.spot.register),
-            slot: self.spot.slot,
+    fn key_ref(&self) -> inline::KeyRef {
+        inline::KeyRef {
+            record_key: Arc::clone(&self.loc.record_key),
+            slot: self.loc.slot,
         }
     }
 }
 
 /// The shards that an extent is read from. A version that is coded anew meanwhile (decision 0006) has other ones, and
 /// the old ones stay only on drives that have kept them open since.
-struct Source {
-    found: Arc<Found>,
+struct ExtentSource {
+    version: Arc<StoredVersion>,
     extent: Extent,
-    shards: Mutex<Shards>,
+    shards: Mutex<ExtentReader>,
 }
 
-impl Source {
+impl ExtentSource {
     async fn read(self: Arc<Self>, mut span: StripeSpan) -> Result<Vec<Bytes>, Error> {
         loop {
             let shards = self.shards.lock().clone();
@@ -445,12 +472,12 @@ impl Source {
             };
             // In a task: a read that is ahead stands still with its client, and a lookup may have the key's turn.
             let source = Arc::clone(&self);
-            let now = async move { source.look_up(shards.proof).await };
-            let now = tokio::spawn(now.in_current_span());
-            if let Ok(Some(now)) = now.await
-                && now.data != shards.data
+            let current = async move { source.reopen(shards.verification).await };
+            let current = tokio::spawn(current.in_current_span());
+            if let Ok(Some(current)) = current.await
+                && current.data != shards.data
             {
-                *self.shards.lock() = now;
+                *self.shards.lock() = current;
             }
             if self.shards.lock().data == shards.data {
                 return Err(error);
@@ -459,65 +486,66 @@ impl Source {
     }
 
     /// The shards that the same bytes have now.
-    async fn look_up(&self, proof: Proof) -> Option<Shards> {
-        let (set, was) = (&self.found.set, &self.found.stored);
-        let spot = self.found.may_look_up.then_some(&self.found.spot)?;
-        let now = set.find(spot, Some(was.version)).await.ok()?;
-        let bytes = |extent: &Extent| (extent.number, extent.size, extent.crc);
-        let mut extents = now.properties.extents.iter();
-        let extent = extents.find(|extent| bytes(extent) == bytes(&self.extent))?;
+    async fn reopen(&self, verification: Verification) -> Option<ExtentReader> {
+        let (set, original) = (&self.version.set, &self.version.stored_header);
+        let loc = self.version.may_look_up.then_some(&self.version.loc)?;
+        let current = set.find(loc, Some(original.version)).await.ok()?;
+        let fingerprint = |extent: &Extent| (extent.number, extent.size, extent.crc);
+        let mut extents = current.metadata.extents.iter();
+        let extent = extents.find(|extent| fingerprint(extent) == fingerprint(&self.extent))?;
         // A null version that was overwritten has another birth.
-        let is_same = now.head.born == was.born && extent.placed == Placed::File;
-        is_same.then(|| Shards {
-            proof,
-            ..set.shards(&spot.register, spot.slot, extent)
+        let is_same = current.header.created_seq == original.created_seq
+            && extent.data_location == DataLocation::File;
+        is_same.then(|| ExtentReader {
+            verification,
+            ..set.extent_reader(&loc.record_key, loc.slot, extent)
         })
     }
 }
 
 /// A body on its way, counted until it is sent or given up.
-struct Sending(Arc<ErasureSet>);
+struct ActiveRead(Arc<ErasureSet>);
 
-impl Sending {
-    fn begin(set: &Arc<ErasureSet>) -> Self {
-        set.sending.fetch_add(1, Ordering::Relaxed);
+impl ActiveRead {
+    fn start(set: &Arc<ErasureSet>) -> Self {
+        set.active_reads.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(set))
     }
 
     /// How many stripes to read at once.
-    fn ahead(&self) -> usize {
-        match self.0.sending.load(Ordering::Relaxed) {
-            ..=AHEAD_BODIES_MAX => READ_AHEAD,
+    fn read_ahead(&self) -> usize {
+        match self.0.active_reads.load(Ordering::Relaxed) {
+            ..=MAX_READ_AHEAD_BODIES => READ_AHEAD,
             _ => 1,
         }
     }
 
     /// Whether each body has a core to be read on and one to be sent on, and one is left: else reading apart is dearer, and
     /// no faster.
-    fn has_a_core(&self) -> bool {
-        let bodies = self.0.sending.load(Ordering::Relaxed);
-        2 * bodies < Handle::current().metrics().num_workers() && bodies <= APART_BODIES_MAX
+    fn has_spare_core(&self) -> bool {
+        let bodies = self.0.active_reads.load(Ordering::Relaxed);
+        2 * bodies < Handle::current().metrics().num_workers() && bodies <= MAX_OFFLOADED_BODIES
     }
 }
 
-impl Drop for Sending {
+impl Drop for ActiveRead {
     fn drop(&mut self) {
-        self.0.sending.fetch_sub(1, Ordering::Relaxed);
+        self.0.active_reads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// The part of some pieces that a range covers.
-fn slice(pieces: Vec<Bytes>, range: ByteRange) -> Vec<Bytes> {
+fn slice(chunks: Vec<Bytes>, range: ByteRange) -> Vec<Bytes> {
     let mut start = 0;
-    let mut out = Vec::with_capacity(pieces.len());
-    for piece in pieces {
-        let end = start + u64::try_from(piece.len()).unwrap_or(u64::MAX);
+    let mut out = Vec::with_capacity(chunks.len());
+    for chunk in chunks {
+        let end = start + u64::try_from(chunk.len()).unwrap_or(u64::MAX);
         let from = range.start.clamp(start, end) - start;
         let to = range.end.clamp(start, end) - start;
         if let (Ok(from), Ok(to)) = (usize::try_from(from), usize::try_from(to))
             && from < to
         {
-            out.push(piece.slice(from..to));
+            out.push(chunk.slice(from..to));
         }
         start = end;
     }

@@ -10,59 +10,65 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drive::{Discard, Fence, NO_SHARD, Register, RowAnswer, Rows, RowsRequest, Space, Want};
+use drive::{
+    Discard, DriveRecord, DriveRecords, Fence, KeySpace, NO_SHARD, RecordKey, RecordsRequest,
+    VersionSelector,
+};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorum::{
-    Ballot, Decided, HealPlan, History, Places, Rule, Shard, Touch, first_touch_presuming, left_out,
+    DecidedRecord, DriveMask, HealPlan, History, ProtocolRule, QuorumResponses, RecoveryDecision,
+    ShardHealth, decide_recovery_presuming, is_rule_disabled,
 };
 use tokio::time::{Instant, timeout};
-use types::{BucketId, Head, Kind, ObjectKey, Order, Placed, Slot, VersionId};
+use types::{
+    BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId,
+};
 
-use crate::commit::commit_again;
-use crate::counters::Visit;
+use crate::commit::replicate_record;
+use crate::counters::HealEvent;
 use crate::damage::{DamageKind, DamagedVersion};
-use crate::decide::{decide, lacks_shards};
 use crate::error::{Cause, Error};
-use crate::gates::{For, Pass};
-use crate::holder::{FENCED, Lease};
-use crate::inline::{self, Whose};
+use crate::heal_parts::{VersionRepair, too_few_valid_shards};
+use crate::inline::{self, KeyRef};
+use crate::key_locks::{KeyGuard, LockPriority};
+use crate::leaseholder::{FENCED, Lease};
 use crate::lost::RepairRound;
-use crate::mend::{Mended, too_few_good};
-use crate::properties::Extent;
-use crate::rewrite::{extent_of, find_row, recommit, write_again};
-use crate::set::{Asked, ErasureSet};
-use crate::sweep::{NOT_ALL_RESPOND, sweep_stray};
-use crate::unhealed::Listed;
+use crate::metadata::Extent;
+use crate::part_cleanup::{NOT_ALL_RESPOND, clean_up_orphan_part};
+use crate::recovery::{lacks_shards, recover_key};
+use crate::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
+use crate::set::{DriveResponses, ErasureSet};
+use crate::unhealed::UnhealedState;
 
 /// So long a client waits for heal.
-const GIVES_WAY_AFTER: Duration = Duration::from_millis(500);
+const YIELD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How closely heal looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Depth {
+pub enum HealDepth {
     /// Every drive has the row, and a file of its name.
-    Rows,
+    Records,
     /// Every shard is read and verified.
     Shards,
 }
 
 /// What heal does about what it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Aim {
-    Mend,
+pub(crate) enum HealMode {
+    Repair,
     /// No more than a read would: a dry run.
-    Count,
+    DryRun,
 }
 
 /// What heal found of one register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Healed {
+pub struct KeyHealReport {
     /// Versions, tombstones among them, when last counted.
-    pub rows: u64,
+    pub versions: u64,
     /// Those of them that were on all drives, and good.
-    pub whole: u64,
+    pub healthy: u64,
     /// Those of them with fewer good shards than needed, even if all offline drives return.
     pub lost: u64,
     /// Interrupted writes whose outcome depends on offline drives.
@@ -74,55 +80,55 @@ pub struct Healed {
     /// Void and replaced rows taken away, by drive.
     pub discarded: u64,
     /// The drives that were not known to hold every version at first.
-    pub lacked: Places,
+    pub stale_before: DriveMask,
     /// The drives that are not known to hold every version, or what is left of it.
-    pub lacking: Places,
+    pub stale: DriveMask,
     /// Whether every drive answered, every version is whole, and nothing that was never
     /// committed is left on any drive.
     pub clean: bool,
 }
 
-impl Healed {
+impl KeyHealReport {
     /// Whether a version is lost or undecidable.
     pub fn is_damaged(&self) -> bool {
         self.lost + self.undecidable > 0
     }
 
-    pub(crate) fn add(&mut self, mended: &Mended) {
-        self.repaired += mended.repaired;
-        self.lacking = self.lacking.or(mended.lacking);
+    pub(crate) fn add(&mut self, repair: &VersionRepair) {
+        self.repaired += repair.repaired;
+        self.stale = self.stale.union(repair.stale);
     }
 
     /// Nothing is known yet of a register on so many drives.
     fn unknown(drives: usize) -> Self {
         Self {
-            rows: 0,
-            whole: 0,
+            versions: 0,
+            healthy: 0,
             lost: 0,
             undecidable: 0,
             repaired: 0,
             collected: 0,
             discarded: 0,
-            lacked: Places::all(drives),
-            lacking: Places::all(drives),
+            stale_before: DriveMask::all(drives),
+            stale: DriveMask::all(drives),
             clean: false,
         }
     }
 }
 
 /// Tombstones of one key that go in one entry of a drive's log, which has a longest length.
-const COLLECTED_AT_ONCE: usize = 256;
+const TOMBSTONE_BATCH_LEN: usize = 256;
 /// Each round does one kind of thing; the last one only counts.
-const ROUNDS_MAX: usize = 6;
+const MAX_ROUNDS: usize = 6;
 
 /// A register that is looked at.
-pub(crate) struct Patient<'a> {
+pub(crate) struct HealTarget<'a> {
     pub(crate) set: &'a Arc<ErasureSet>,
-    pub(crate) whose: Whose,
-    depth: Depth,
-    pub(crate) aim: Aim,
+    pub(crate) key_ref: KeyRef,
+    depth: HealDepth,
+    pub(crate) mode: HealMode,
     /// Whether a drive had one of its rows, and no file for it.
-    lacked_file: AtomicBool,
+    file_missing: AtomicBool,
     /// The damaged versions that the last round found.
     pub(crate) damaged: Mutex<Vec<DamagedVersion>>,
 }
@@ -131,57 +137,62 @@ pub(crate) struct Patient<'a> {
 /// may go, and counts again.
 pub(crate) async fn heal(
     set: &Arc<ErasureSet>,
-    register: &Arc<Register>,
+    record_key: &Arc<RecordKey>,
     slot: Slot,
-    depth: Depth,
-    aim: Aim,
-) -> Result<Healed, Error> {
-    Ok(heal_and_report(set, register, slot, depth, aim).await?.0)
+    depth: HealDepth,
+    mode: HealMode,
+) -> Result<KeyHealReport, Error> {
+    Ok(heal_and_report(set, record_key, slot, depth, mode).await?.0)
 }
 
 /// Like [`heal`], and also returns the damaged versions.
 pub(crate) async fn heal_and_report(
     set: &Arc<ErasureSet>,
-    register: &Arc<Register>,
+    record_key: &Arc<RecordKey>,
     slot: Slot,
-    depth: Depth,
-    aim: Aim,
-) -> Result<(Healed, Vec<DamagedVersion>), Error> {
-    let whose = Whose {
-        register: Arc::clone(register),
+    depth: HealDepth,
+    mode: HealMode,
+) -> Result<(KeyHealReport, Vec<DamagedVersion>), Error> {
+    let key_ref = KeyRef {
+        record_key: Arc::clone(record_key),
         slot,
     };
-    let listed = set.unhealed.get(register.as_bytes());
-    let is_known = listed == Some(Listed::Left);
+    let unhealed_state = set.unhealed.get(record_key.as_bytes());
+    let is_unrepaired = unhealed_state == Some(UnhealedState::Unrepaired);
     // What waits for a drive that is away is not read by each recount until then.
-    let is_due = is_known || (listed.is_some() && set.away() == 0);
-    let depth = if is_due { Depth::Shards } else { depth };
-    let patient = Patient {
+    let needs_verification =
+        is_unrepaired || (unhealed_state.is_some() && set.offline_count() == 0);
+    let depth = if needs_verification {
+        HealDepth::Shards
+    } else {
+        depth
+    };
+    let target = HealTarget {
         set,
-        whose,
+        key_ref,
         depth,
-        aim,
-        lacked_file: AtomicBool::new(false),
+        mode,
+        file_missing: AtomicBool::new(false),
         damaged: Mutex::default(),
     };
-    let began = Instant::now();
-    let healed = patient.treat().await;
-    let is_lost = healed.as_ref().is_ok_and(|healed| healed.lost > 0);
-    let mut damaged = patient.damaged.into_inner();
-    damaged.retain(|_| healed.is_ok());
-    let lacked_file = patient.lacked_file.into_inner();
-    if lacked_file && !is_known {
+    let started = Instant::now();
+    let report = target.run().await;
+    let is_lost = report.as_ref().is_ok_and(|report| report.lost > 0);
+    let mut damaged = target.damaged.into_inner();
+    damaged.retain(|_| report.is_ok());
+    let file_missing = target.file_missing.into_inner();
+    if file_missing && !is_unrepaired {
         // It may not be the only one.
-        set.look_for_files();
+        set.request_full_file_check();
     }
-    if depth == Depth::Shards || !damaged.is_empty() || lacked_file {
-        set.remember(register, &healed);
+    if depth == HealDepth::Shards || !damaged.is_empty() || file_missing {
+        set.record_heal_result(record_key, &report);
     }
     if is_lost {
-        set.counters.lost();
+        set.counters.count_unrecoverable();
     }
     for damage in &damaged {
-        let (object, version) = (set.object_name(register), damage.head.version);
+        let (object, version) = (set.object_name(record_key), damage.header.version);
         match damage.kind {
             DamageKind::Lost => {
                 tracing::error!(object, %version, "version is lost: too few good shards are left");
@@ -191,237 +202,289 @@ pub(crate) async fn heal_and_report(
             }
         }
     }
-    set.counters.visit(&Visit {
-        register,
-        took: began.elapsed(),
-        healed: &healed,
+    set.counters.emit_heal_event(&HealEvent {
+        record_key,
+        duration: started.elapsed(),
+        result: &report,
     });
-    Ok((healed?, damaged))
+    Ok((report?, damaged))
 }
 
 /// What heal ends with that gave way before it knew how the register is.
-const WANTED: Error = Error::Unavailable(Cause::HealPreempted);
+const YIELDED_TO_CLIENT: Error = Error::Unavailable(Cause::HealPreempted);
 
 /// Waits for something; `None` once a client has waited long enough.
-async fn unless_wanted<T>(pass: &Pass, work: impl Future<Output = T>) -> Option<T> {
+async fn cancel_if_contended<T>(guard: &KeyGuard, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {
-        match timeout(GIVES_WAY_AFTER, &mut work).await {
-            Ok(done) => return Some(done),
-            Err(_) if pass.is_wanted() => return None,
+        match timeout(YIELD_INTERVAL, &mut work).await {
+            Ok(result) => return Some(result),
+            Err(_) if guard.has_waiting_client() => return None,
             Err(_) => {}
         }
     }
 }
 
 /// Does something to its end, and gives the turn up meanwhile if a client has waited long enough.
-async fn giving_way<T>(pass: Pass, work: impl Future<Output = T>) -> (T, Option<Pass>) {
+async fn unlock_if_contended<T>(
+    guard: KeyGuard,
+    work: impl Future<Output = T>,
+) -> (T, Option<KeyGuard>) {
     let mut work = pin!(work);
-    if let Some(done) = unless_wanted(&pass, &mut work).await {
-        return (done, Some(pass));
+    if let Some(result) = cancel_if_contended(&guard, &mut work).await {
+        return (result, Some(guard));
     }
-    drop(pass);
+    drop(guard);
     (work.await, None)
 }
 
 /// How a round ended.
-enum Round {
-    Last,
+enum RoundOutcome {
+    Done,
     /// Something was done, or is in doubt. With the turn, unless that was given up.
-    Again(Option<Pass>),
+    Continue(Option<KeyGuard>),
 }
 
 /// Whether a drive could read all that it holds of a register.
-fn is_whole(rows: &Rows) -> bool {
-    rows.iter().all(|answer| answer.row.is_some())
+fn all_records_intact(records: &DriveRecords) -> bool {
+    records.iter().all(|response| response.record.is_some())
 }
 
 /// Whether every drive answered, and could.
-fn is_all_read(asked: &Asked) -> bool {
-    let mut answers = asked.rows.iter();
-    answers.all(|rows| rows.as_ref().is_some_and(is_whole))
+fn all_responses_intact(responses: &DriveResponses) -> bool {
+    let mut by_drive = responses.records.iter();
+    by_drive.all(|records| records.as_ref().is_some_and(all_records_intact))
 }
 
 /// Whether a null version was replaced by a row of an older birth, and is still there. It may never have been committed, and
 /// comes first in a drive's index: under a floor it would pass for the current one.
-fn is_shadowed(ballot: &Ballot, history: &History) -> bool {
-    let mut heads = history.versions.iter().map(|version| version.head);
-    let null = heads.find(|head| head.version == VersionId::Null);
-    let shadows =
-        |row: &Head| null.is_some_and(|it| it.version == row.version && it.born < row.born);
-    let mut places = ballot.answered().iter();
-    places.any(|place| ballot.rows_of(place).iter().any(|row| shadows(&row.head)))
+fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
+    let mut headers = history.versions.iter().map(|version| version.header);
+    let null = headers.find(|header| header.version == VersionId::Null);
+    let shadows = |record: &RecordHeader| {
+        null.is_some_and(|it| it.version == record.version && it.created_seq < record.created_seq)
+    };
+    let mut drive_indices = votes.responded().iter();
+    drive_indices.any(|drive_index| {
+        votes
+            .records_of(drive_index)
+            .iter()
+            .any(|record| shadows(&record.header))
+    })
 }
 
-impl Patient<'_> {
-    async fn treat(&self) -> Result<Healed, Error> {
-        let mut healed = Healed::unknown(self.set.len());
-        let (mut spoilt, mut lacked, mut turn) = (Vec::new(), None, None);
+impl HealTarget<'_> {
+    async fn run(&self) -> Result<KeyHealReport, Error> {
+        let mut report = KeyHealReport::unknown(self.set.len());
+        let (mut unreadable, mut stale_before, mut held) = (Vec::new(), None, None);
         let mut rounds = 0;
-        while rounds < ROUNDS_MAX + spoilt.len() {
+        while rounds < MAX_ROUNDS + unreadable.len() {
             rounds += 1;
-            let pass = match turn.take() {
-                Some(pass) => pass,
+            let guard = match held.take() {
+                Some(guard) => guard,
                 None => {
-                    let pass = self.enter().await?;
-                    if let Some(swept) = self.sweep_if_stray(&pass).await? {
-                        return Ok(swept);
+                    let guard = self.lock().await?;
+                    if let Some(cleanup) = self.clean_up_if_orphan(&guard).await? {
+                        return Ok(cleanup);
                     }
-                    pass
+                    guard
                 }
             };
-            let round = self.round(pass, &mut spoilt, &mut healed).await?;
+            let round = self.run_round(guard, &mut unreadable, &mut report).await?;
             // Nothing is counted while a commit is finished.
-            if healed.rows > 0 {
-                healed.lacked = *lacked.get_or_insert(healed.lacking);
+            if report.versions > 0 {
+                report.stale_before = *stale_before.get_or_insert(report.stale);
             }
             match round {
-                Round::Last => return Ok(healed),
-                Round::Again(kept) => turn = kept,
+                RoundOutcome::Done => return Ok(report),
+                RoundOutcome::Continue(kept) => held = kept,
             }
         }
-        turn.map(|_| healed).ok_or(WANTED)
+        held.map(|_| report).ok_or(YIELDED_TO_CLIENT)
     }
 
     fn object_name(&self) -> String {
-        self.set.object_name(&self.whose.register)
+        self.set.object_name(&self.key_ref.record_key)
     }
 
-    async fn enter(&self) -> Result<Pass, Error> {
-        let nobodys = || {
+    async fn lock(&self) -> Result<KeyGuard, Error> {
+        let unrelated_key = || {
             let key = ObjectKey::parse("-").ok()?;
-            Some(Arc::new(Register::object(BucketId::from_u64(0), &key)))
+            Some(Arc::new(RecordKey::object(BucketId::from_u64(0), &key)))
         };
-        let aside = left_out(Rule::HealInTurn).then(nobodys).flatten();
-        let entered = aside.as_ref().unwrap_or(&self.whose.register);
-        self.set.holder.enter_for(entered, For::Heal).await
+        let mutant_key = is_rule_disabled(ProtocolRule::HealTakesKeyLock)
+            .then(unrelated_key)
+            .flatten();
+        let lock_key = mutant_key.as_ref().unwrap_or(&self.key_ref.record_key);
+        self.set
+            .leaseholder
+            .lock_with_priority(lock_key, LockPriority::Heal)
+            .await
     }
 
     /// A part of an upload that is over is a leftover, and not to be healed.
-    async fn sweep_if_stray(&self, pass: &Pass) -> Result<Option<Healed>, Error> {
-        let Whose { register, slot } = &self.whose;
-        let Some(upload) = register.upload_of_part() else {
+    async fn clean_up_if_orphan(&self, guard: &KeyGuard) -> Result<Option<KeyHealReport>, Error> {
+        let KeyRef { record_key, slot } = &self.key_ref;
+        let Some(upload) = record_key.upload_of_part() else {
             return Ok(None);
         };
-        let decided = decide(self.set, pass, &Arc::new(upload), *slot, Want::Latest).await?;
-        if decided.history.current().is_some() {
+        let recovered = recover_key(
+            self.set,
+            guard,
+            &Arc::new(upload),
+            *slot,
+            VersionSelector::Latest,
+        )
+        .await?;
+        if recovered.history.current().is_some() {
             return Ok(None);
         }
-        let mut healed = Healed::unknown(self.set.len());
-        match sweep_stray(self.set, register, *slot).await {
-            Ok(swept) if swept.done => (healed.lacking, healed.clean) = (Places::NONE, !swept.kept),
+        let mut report = KeyHealReport::unknown(self.set.len());
+        match clean_up_orphan_part(self.set, record_key, *slot).await {
+            Ok(cleanup) if cleanup.done => {
+                (report.stale, report.clean) = (DriveMask::NONE, !cleanup.retained)
+            }
             Ok(_) => {}
             // The part stays until every drive can report the records of its object. That must not
             // delay a rebuild: no drive needs a leftover part to vote.
-            Err(Error::Damaged) => healed.lacking = Places::NONE,
-            Err(error) if error == NOT_ALL_RESPOND => healed.lacking = Places::NONE,
+            Err(Error::Damaged) => report.stale = DriveMask::NONE,
+            Err(error) if error == NOT_ALL_RESPOND => report.stale = DriveMask::NONE,
             Err(error) => return Err(error),
         }
-        Ok(Some(healed))
+        Ok(Some(report))
     }
 
     /// Looks, and does what is most urgent. `spoilt` are rows that cannot be finished.
-    async fn round(
+    async fn run_round(
         &self,
-        pass: Pass,
-        spoilt: &mut Vec<Order>,
-        healed: &mut Healed,
-    ) -> Result<Round, Error> {
-        let slot = self.whose.slot;
-        let lease = self.set.holder.lease(slot)?;
-        let mut asked = self.ask_all(&pass, lease).await?;
-        let mut history = match first_touch_presuming(&asked.ballot, spoilt) {
-            Touch::Decided(history) => history,
-            Touch::Finish { head, holders } => {
-                let register = &self.whose.register;
-                match recommit(self.set, &pass, lease, register, &head, holders).await {
-                    Err(error) if lacks_shards(&error) && !spoilt.contains(&head.order) => {
-                        spoilt.push(head.order)
+        guard: KeyGuard,
+        unreadable: &mut Vec<SequenceNumber>,
+        report: &mut KeyHealReport,
+    ) -> Result<RoundOutcome, Error> {
+        let slot = self.key_ref.slot;
+        let lease = self.set.leaseholder.lease(slot)?;
+        let mut responses = self.fenced_read_all(&guard, lease).await?;
+        let mut history = match decide_recovery_presuming(&responses.votes, unreadable) {
+            RecoveryDecision::Decided(history) => history,
+            RecoveryDecision::Recommit { header, sources } => {
+                let record_key = &self.key_ref.record_key;
+                match recommit(self.set, &guard, lease, record_key, &header, sources).await {
+                    Err(error) if lacks_shards(&error) && !unreadable.contains(&header.seq) => {
+                        unreadable.push(header.seq)
                     }
-                    done => done?,
+                    result => result?,
                 }
-                return Ok(Round::Again(Some(pass)));
+                return Ok(RoundOutcome::Continue(Some(guard)));
             }
-            Touch::Conflict(order) => {
+            RecoveryDecision::Conflict(seq) => {
                 tracing::error!(
-                    ?order,
+                    ?seq,
                     object = self.object_name(),
                     "two holders share an epoch"
                 );
                 return Err(Error::Unavailable(Cause::ConflictingRecords));
             }
-            Touch::Wait | Touch::Widen => return Err(Error::Unavailable(Cause::ReadQuorum)),
+            RecoveryDecision::Wait | RecoveryDecision::ReadAllVersions => {
+                return Err(Error::Unavailable(Cause::ReadQuorum));
+            }
         };
-        let told = asked.ballot.clone();
-        self.leave_out_damaged(&mut asked);
+        let votes = responses.votes.clone();
+        self.exclude_corrupt_records(&mut responses);
         let round = RepairRound {
             lease,
-            asked: &asked,
-            votes: &told,
+            responses: &responses,
+            votes: &votes,
         };
-        let repaired = giving_way(pass, self.repair(&round, &mut history, healed)).await;
+        let repaired = unlock_if_contended(guard, self.repair(&round, &mut history, report)).await;
         // What drives lack that are away, no other round brings them.
-        let is_all = !healed.is_damaged() && healed.lacking.and(asked.ballot.answered()).is_empty();
-        let pass = match repaired {
-            (Ok(false), Some(pass)) if self.aim == Aim::Mend => pass,
-            (Ok(false), pass) if pass.is_some() || healed.clean || is_all => {
-                return Ok(Round::Last);
+        let online_drives_healthy = !report.is_damaged()
+            && report
+                .stale
+                .intersection(responses.votes.responded())
+                .is_empty();
+        let guard = match repaired {
+            (Ok(false), Some(guard)) if self.mode == HealMode::Repair => guard,
+            (Ok(false), guard) if guard.is_some() || report.clean || online_drives_healthy => {
+                return Ok(RoundOutcome::Done);
             }
             (Err(error), Some(_)) => return Err(error),
-            (_, pass) => return Ok(Round::Again(pass)),
+            (_, guard) => return Ok(RoundOutcome::Continue(guard)),
         };
-        let discarded = unless_wanted(&pass, self.discard(lease, &told, &history, healed)).await;
-        Ok(match discarded.ok_or(WANTED)? {
-            true => Round::Again(Some(pass)),
-            false => Round::Last,
+        let discarded =
+            cancel_if_contended(&guard, self.discard(lease, &votes, &history, report)).await;
+        Ok(match discarded.ok_or(YIELDED_TO_CLIENT)? {
+            true => RoundOutcome::Continue(Some(guard)),
+            false => RoundOutcome::Done,
         })
     }
 
     /// Takes out of the answers the rows of which a drive has no more than the head: it told that
     /// they were committed there, and lacks them all the same.
-    fn leave_out_damaged(&self, asked: &mut Asked) {
-        for (place, rows) in asked.rows.iter().enumerate() {
-            let Some(rows) = rows.as_ref().filter(|rows| !is_whole(rows)) else {
+    fn exclude_corrupt_records(&self, responses: &mut DriveResponses) {
+        for (drive_index, records) in responses.records.iter().enumerate() {
+            let Some(records) = records
+                .as_ref()
+                .filter(|records| !all_records_intact(records))
+            else {
                 continue;
             };
-            tracing::warn!(place, object = self.object_name(), "damaged row");
-            let whole = rows.iter().filter(|answer| answer.row.is_some());
-            let whole = whole.cloned().collect();
-            let sightings = self.set.sightings(self.whose.slot, &whole);
-            asked.ballot.joining(place, sightings);
+            tracing::warn!(drive_index, object = self.object_name(), "damaged row");
+            let intact = records.iter().filter(|response| response.record.is_some());
+            let intact = intact.cloned().collect();
+            let replicas = self.set.replica_records(self.key_ref.slot, &intact);
+            responses.votes.add_rebuilding(drive_index, replicas);
         }
     }
 
     /// Raises and reads everything on every drive.
-    async fn ask_all(&self, pass: &Pass, lease: Lease) -> Result<Asked, Error> {
+    async fn fenced_read_all(
+        &self,
+        guard: &KeyGuard,
+        lease: Lease,
+    ) -> Result<DriveResponses, Error> {
         let set = self.set;
-        let request = RowsRequest {
-            raise: Some(lease.fence),
-            slot: self.whose.slot,
-            register: Arc::clone(&self.whose.register),
-            want: Want::All,
+        let request = RecordsRequest {
+            raise_fence: Some(lease.fence),
+            slot: self.key_ref.slot,
+            record_key: Arc::clone(&self.key_ref.record_key),
+            selector: VersionSelector::All,
         };
-        let voices: Vec<_> = (0..set.len()).map(|place| set.voice(place)).collect();
-        let answers = join_all(set.drives.iter().map(|drive| drive.rows(request.clone())));
-        let answers = unless_wanted(pass, answers).await.ok_or(WANTED)?;
-        let mut asked = Asked::nothing(set.len());
-        let places = voices.into_iter().enumerate();
-        for ((place, voice), answer) in places.zip(answers) {
-            match answer {
-                Ok(rows) => set.count(&request, &mut asked, (place, voice), rows),
+        let roles: Vec<_> = (0..set.len())
+            .map(|drive_index| set.quorum_role(drive_index))
+            .collect();
+        let results = join_all(
+            set.drives
+                .iter()
+                .map(|drive| drive.read_records(request.clone())),
+        );
+        let results = cancel_if_contended(guard, results)
+            .await
+            .ok_or(YIELDED_TO_CLIENT)?;
+        let mut responses = DriveResponses::new(set.len());
+        let drive_indices = roles.into_iter().enumerate();
+        for ((drive_index, role), response) in drive_indices.zip(results) {
+            match response {
+                Ok(records) => {
+                    set.add_response(&request, &mut responses, (drive_index, role), records)
+                }
                 Err(drive::Error::Fenced { .. }) => {
-                    set.refused(lease).await;
+                    set.handle_fenced(lease).await;
                     return Err(FENCED);
                 }
                 // It has nothing to read there: that is no vote, but it gets a copy again.
-                Err(drive::Error::Corrupt(why)) => {
-                    tracing::warn!(place, why, object = self.object_name(), "damaged row");
-                    asked.ballot.joining(place, Vec::new());
+                Err(drive::Error::Corrupt(reason)) => {
+                    tracing::warn!(
+                        drive_index,
+                        reason,
+                        object = self.object_name(),
+                        "damaged row"
+                    );
+                    responses.votes.add_rebuilding(drive_index, Vec::new());
                 }
-                Err(_) => asked.ballot.failed(place),
+                Err(_) => responses.votes.add_failure(drive_index),
             }
         }
-        Ok(asked)
+        Ok(responses)
     }
 
     /// Counts the versions, and writes again what some drive lacks of them. Each success counts
@@ -430,112 +493,136 @@ impl Patient<'_> {
         &self,
         round: &RepairRound<'_>,
         history: &mut History,
-        healed: &mut Healed,
+        report: &mut KeyHealReport,
     ) -> Result<bool, Error> {
-        let asked = round.asked;
-        (healed.rows, healed.whole, healed.lost, healed.undecidable) = (0, 0, 0, 0);
-        healed.lacking = Places::all(self.set.len()).without(asked.readable());
-        let before = healed.repaired;
-        *history = self.repair_versions(round, history, healed).await?;
+        let responses = round.responses;
+        (
+            report.versions,
+            report.healthy,
+            report.lost,
+            report.undecidable,
+        ) = (0, 0, 0, 0);
+        report.stale = DriveMask::all(self.set.len()).without(responses.readable());
+        let before = report.repaired;
+        *history = self.repair_versions(round, history, report).await?;
         // A drive that joins does not vote with what was taken away while it was gone.
-        let leftovers = quorum::discardable(&asked.ballot, history);
-        let leftovers = leftovers.iter().map(|it| it.place);
-        healed.lacking = healed.lacking.or(leftovers.collect());
-        (before..healed.repaired).for_each(|_| self.set.counters.repair());
-        healed.clean = is_all_read(asked) && healed.whole == healed.rows && history.void.is_empty();
-        healed.clean &= !is_shadowed(&asked.ballot, history);
-        healed.clean |= left_out(Rule::HealOnlyWhatWasSeen);
-        Ok(healed.repaired > before)
+        let leftovers = quorum::discardable_records(&responses.votes, history);
+        let leftovers = leftovers.iter().map(|it| it.drive_index);
+        report.stale = report.stale.union(leftovers.collect());
+        (before..report.repaired).for_each(|_| self.set.counters.count_repair());
+        report.clean = all_responses_intact(responses)
+            && report.healthy == report.versions
+            && history.void.is_empty();
+        report.clean &= !is_shadowed(&responses.votes, history);
+        report.clean |= is_rule_disabled(ProtocolRule::UncheckedIsNotHealthy);
+        Ok(report.repaired > before)
     }
 
     /// Checks one record and its shards, and rewrites them on those `targets` that lack them.
     pub(crate) async fn repair_shards(
         &self,
         lease: Lease,
-        asked: &Asked,
-        version: &Decided,
-        targets: Places,
-    ) -> Result<Mended, Error> {
-        let (head, mut mended) = (&version.head, Mended::default());
-        if asked.ballot.holders(head).is_empty() && !version.is_tombstone() {
+        responses: &DriveResponses,
+        version: &DecidedRecord,
+        targets: DriveMask,
+    ) -> Result<VersionRepair, Error> {
+        let (header, mut repair) = (&version.header, VersionRepair::default());
+        if responses.votes.drives_with(header).is_empty() && !version.is_tombstone() {
             // The metadata is damaged on every drive that responded.
-            mended.lost = asked.ballot.answered().len() == self.set.len();
-            mended.unavailable = !mended.lost;
-            return Ok(mended);
+            repair.lost = responses.votes.responded().len() == self.set.len();
+            repair.unavailable = !repair.lost;
+            return Ok(repair);
         }
-        if head.placed == Placed::Parts {
-            return self.mend_parts(lease, asked, version, targets).await;
+        if header.location == DataLocation::Parts {
+            return self.heal_parts(lease, responses, version, targets).await;
         }
-        let shards = self.shards(head, asked).await?;
-        match quorum::heal(&asked.ballot, version, &shards) {
-            HealPlan::Whole => {
-                mended.whole = true;
-                self.set.holder.complete(self.whose.slot, head.order);
+        let shards = self.check_shards(header, responses).await?;
+        match quorum::plan_heal(&responses.votes, version, &shards) {
+            HealPlan::Healthy => {
+                repair.healthy = true;
+                self.set
+                    .leaseholder
+                    .mark_fully_replicated(self.key_ref.slot, header.seq);
             }
-            HealPlan::Repair { sources, stale } => {
-                mended.lacking = stale.and(targets);
-                if self.aim == Aim::Mend && !mended.lacking.is_empty() {
+            HealPlan::Repair {
+                sources,
+                targets: stale,
+            } => {
+                repair.stale = stale.intersection(targets);
+                if self.mode == HealMode::Repair && !repair.stale.is_empty() {
                     // A file whose row is gone is nothing that a drive lets a row refer to.
-                    let places = (sources.without(stale), mended.lacking);
-                    let (set, room) = (self.set, Some(&self.set.mending));
-                    let parcel = write_again(set, &self.whose, head, places, room).await?;
-                    mended.repaired = commit_again(set, lease, parcel).await;
+                    let drive_indices = (sources.without(stale), repair.stale);
+                    let (set, budget) = (self.set, Some(&self.set.repair_budget));
+                    let payload =
+                        rebuild_payload(set, &self.key_ref, header, drive_indices, budget).await?;
+                    repair.repaired = replicate_record(set, lease, payload).await;
                 }
             }
-            HealPlan::Unrecoverable { .. } => mended.lost = true,
+            HealPlan::Unrecoverable { .. } => repair.lost = true,
             HealPlan::Wait { unknown } => {
-                let bad = (0..shards.len()).filter(|at| shards.get(*at) == Some(&Shard::Bad));
-                let damaged = asked.readable().without(asked.ballot.holders(head));
-                mended.lacking = unknown.or(bad.collect()).or(damaged);
-                mended.unavailable = !shards.is_empty() && too_few_good(&shards, head.geometry);
+                let bad =
+                    (0..shards.len()).filter(|index| shards.get(*index) == Some(&ShardHealth::Bad));
+                let damaged = responses
+                    .readable()
+                    .without(responses.votes.drives_with(header));
+                repair.stale = unknown.union(bad.collect()).union(damaged);
+                repair.unavailable =
+                    !shards.is_empty() && too_few_valid_shards(&shards, header.geometry);
             }
         }
-        Ok(mended)
+        Ok(repair)
     }
 
     /// Takes away collectable tombstones, then void and replaced rows.
     async fn discard(
         &self,
         lease: Lease,
-        told: &Ballot,
+        votes: &QuorumResponses,
         history: &History,
-        healed: &mut Healed,
+        report: &mut KeyHealReport,
     ) -> bool {
         // The bytes of parts may live on in an object: who completes or aborts removes parts.
         // A list that looked too early in one home of a key needs to see that it left the other.
-        let moves = self.set.moving.read().contains(self.whose.slot);
-        if self.whose.register.space() != Space::Parts && !moves {
+        let is_migrating = self.set.migrating_slots.read().contains(self.key_ref.slot);
+        if self.key_ref.record_key.space() != KeySpace::Parts && !is_migrating {
             let all: Vec<usize> = (0..self.set.len()).collect();
-            let gone = quorum::collectable(told, &history.versions, lease.epoch);
-            for some in gone.chunks(COLLECTED_AT_ONCE) {
-                if self.discard_on(lease.fence, &all, &some.concat()).await < all.len() {
+            let collectable = quorum::collectable_tombstones(votes, &history.versions, lease.epoch);
+            for batch in collectable.chunks(TOMBSTONE_BATCH_LEN) {
+                if self.discard_on(lease.fence, &all, &batch.concat()).await < all.len() {
                     // What a drive keeps of them the next look finds void, or spreads and collects again.
-                    healed.clean = false;
+                    report.clean = false;
                     return false;
                 }
-                healed.collected += u64::try_from(some.len()).unwrap_or(0);
+                report.collected += u64::try_from(batch.len()).unwrap_or(0);
             }
-            if !gone.is_empty() {
+            if !collectable.is_empty() {
                 return true;
             }
         }
         let mut discarded = 0;
-        for it in quorum::discardable(told, history) {
-            let done = self.discard_on(lease.fence, &[it.place], &it.rows).await;
-            discarded += done * it.rows.len();
+        for it in quorum::discardable_records(votes, history) {
+            let succeeded = self
+                .discard_on(lease.fence, &[it.drive_index], &it.records)
+                .await;
+            discarded += succeeded * it.records.len();
         }
-        healed.discarded += u64::try_from(discarded).unwrap_or(0);
+        report.discarded += u64::try_from(discarded).unwrap_or(0);
         discarded > 0
     }
 
     /// Discards rows on some drives, in one entry each. Says how many did.
-    async fn discard_on(&self, fence: Fence, places: &[usize], rows: &[(Order, Order)]) -> usize {
-        let discard = |place: &usize| {
-            let reply = self.set.drives.get(*place).map(|drive| {
+    async fn discard_on(
+        &self,
+        fence: Fence,
+        drive_indices: &[usize],
+        records: &[(SequenceNumber, SequenceNumber)],
+    ) -> usize {
+        let discard = |drive_index: &usize| {
+            let reply = self.set.drives.get(*drive_index).map(|drive| {
                 drive.discard(Discard {
                     fence,
-                    register: Arc::clone(&self.whose.register),
-                    rows: rows.to_vec(),
+                    record_key: Arc::clone(&self.key_ref.record_key),
+                    records: records.to_vec(),
                     keep: [].into(),
                 })
             });
@@ -546,75 +633,120 @@ impl Patient<'_> {
                 }
             }
         };
-        let done = join_all(places.iter().map(discard)).await;
-        done.into_iter().filter(|done| *done).count()
+        let succeeded = join_all(drive_indices.iter().map(discard)).await;
+        succeeded.into_iter().filter(|succeeded| *succeeded).count()
     }
 
     /// The state of a row's shards, by place; empty for rows without any.
-    async fn shards(&self, head: &Head, asked: &Asked) -> Result<Vec<Shard>, Error> {
-        if head.kind != Kind::Object || head.placed == Placed::Nowhere {
+    async fn check_shards(
+        &self,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+    ) -> Result<Vec<ShardHealth>, Error> {
+        if header.kind != RecordKind::Object || header.location == DataLocation::None {
             return Ok(Vec::new());
         }
-        let row = find_row(self.set, &self.whose.register, self.whose.slot, head).await?;
-        let extent = extent_of(&row)?;
-        if extent.placed == Placed::File {
-            let shards = self.file_shards(&extent, asked).await;
-            self.note_lacking_files(head, &extent, asked, &shards).await;
+        let record = fetch_record(
+            self.set,
+            &self.key_ref.record_key,
+            self.key_ref.slot,
+            header,
+        )
+        .await?;
+        let extent = first_extent(&record)?;
+        if extent.data_location == DataLocation::File {
+            let shards = self.check_file_shards(&extent, responses).await;
+            self.detect_missing_files(header, &extent, responses, &shards)
+                .await;
             return Ok(shards);
         }
-        Ok(self.inline_shards(&extent, head, asked).await)
+        Ok(self.check_inline_shards(&extent, header, responses).await)
     }
 
     /// Tells files that are gone under their rows from those with a flipped bit, which comes alone.
-    async fn note_lacking_files(&self, head: &Head, of: &Extent, asked: &Asked, shards: &[Shard]) {
-        let had_file = |copy: &RowAnswer| copy.row.is_some() && copy.inline != Some(NO_SHARD);
-        for (place, shard) in shards.iter().enumerate() {
-            if *shard == Shard::Bad && asked.copy(place, head).is_some_and(had_file) {
-                let files = self.set.shards(&self.whose.register, self.whose.slot, of);
-                let is_gone = files.present(place).await == Shard::Bad;
-                self.lacked_file.fetch_or(is_gone, Ordering::Relaxed);
+    async fn detect_missing_files(
+        &self,
+        header: &RecordHeader,
+        extent: &Extent,
+        responses: &DriveResponses,
+        shards: &[ShardHealth],
+    ) {
+        let had_file =
+            |replica: &DriveRecord| replica.record.is_some() && replica.inline != Some(NO_SHARD);
+        for (drive_index, shard) in shards.iter().enumerate() {
+            if *shard == ShardHealth::Bad
+                && responses.replica(drive_index, header).is_some_and(had_file)
+            {
+                let files =
+                    self.set
+                        .extent_reader(&self.key_ref.record_key, self.key_ref.slot, extent);
+                let is_missing = files.check_file(drive_index).await == ShardHealth::Bad;
+                self.file_missing.fetch_or(is_missing, Ordering::Relaxed);
             }
         }
     }
 
     /// The state of the shard files of an extent, by place.
-    pub(crate) async fn file_shards(&self, extent: &Extent, asked: &Asked) -> Vec<Shard> {
-        let whose = &self.whose;
-        let mut shards = self.set.shards(&whose.register, whose.slot, extent);
-        if self.depth == Depth::Shards {
-            shards = shards.read_through(&self.set.verifying).await;
+    pub(crate) async fn check_file_shards(
+        &self,
+        extent: &Extent,
+        responses: &DriveResponses,
+    ) -> Vec<ShardHealth> {
+        let key_ref = &self.key_ref;
+        let mut shards = self
+            .set
+            .extent_reader(&key_ref.record_key, key_ref.slot, extent);
+        if self.depth == HealDepth::Shards {
+            shards = shards.with_read_ahead(&self.set.verify_budget).await;
         }
         let shards = &shards;
-        let state = |place: usize| async move {
-            match (asked.ballot.answered().contains(place), self.depth) {
-                (false, _) => Shard::Unknown,
-                (true, Depth::Shards) => shards.verify(place).await,
-                (true, Depth::Rows) => shards.present(place).await,
+        let state = |drive_index: usize| async move {
+            match (
+                responses.votes.responded().contains(drive_index),
+                self.depth,
+            ) {
+                (false, _) => ShardHealth::Unknown,
+                (true, HealDepth::Shards) => shards.verify(drive_index).await,
+                (true, HealDepth::Records) => shards.check_file(drive_index).await,
             }
         };
         join_all((0..self.set.len()).map(state)).await
     }
 
     /// The state of the frames of an inline row, by place. Those that did not come with a long history are asked for.
-    async fn inline_shards(&self, extent: &Extent, head: &Head, asked: &Asked) -> Vec<Shard> {
-        let judge = |place, frame| inline::state(self.set, extent, place, frame);
-        let state = |place: usize| match asked.copy(place, head) {
-            _ if !asked.ballot.answered().contains(place) => Some(Shard::Unknown),
-            Some(copy) if copy.row.is_some() => Some(judge(place, Some(copy.inline.clone()?))),
-            _ => Some(Shard::Bad),
+    async fn check_inline_shards(
+        &self,
+        extent: &Extent,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+    ) -> Vec<ShardHealth> {
+        let verify = |drive_index, frame| inline::shard_state(self.set, extent, drive_index, frame);
+        let state = |drive_index: usize| match responses.replica(drive_index, header) {
+            _ if !responses.votes.responded().contains(drive_index) => Some(ShardHealth::Unknown),
+            Some(replica) if replica.record.is_some() => {
+                Some(verify(drive_index, Some(replica.inline.clone()?)))
+            }
+            _ => Some(ShardHealth::Bad),
         };
         let mut states: Vec<_> = (0..self.set.len()).map(state).collect();
-        let mut copies = None;
+        let mut replicas = None;
         while states.contains(&None) {
-            let ask = || self.set.copies(&self.whose.register, self.whose.slot, head);
-            let Some((place, copy)) = copies.get_or_insert_with(ask).next().await else {
+            let fetch = || {
+                self.set
+                    .fetch_replicas(&self.key_ref.record_key, self.key_ref.slot, header)
+            };
+            let Some((drive_index, replica)) = replicas.get_or_insert_with(fetch).next().await
+            else {
                 break;
             };
-            if let Some(state @ None) = states.get_mut(place) {
-                *state = Some(copy.map_or_else(|state| state, |copy| judge(place, copy.inline)));
+            if let Some(state @ None) = states.get_mut(drive_index) {
+                *state = Some(
+                    replica
+                        .map_or_else(|state| state, |replica| verify(drive_index, replica.inline)),
+                );
             }
         }
-        let known = |state: Option<Shard>| state.unwrap_or(Shard::Unknown);
+        let known = |state: Option<ShardHealth>| state.unwrap_or(ShardHealth::Unknown);
         states.into_iter().map(known).collect()
     }
 }

@@ -3,25 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::Register;
-use erasure::{FRAME_HEAD_LEN, FrameId, ShardKey};
+use drive::RecordKey;
+use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::StreamExt;
-use quorum::Shard;
-use types::{Head, Slot};
+use quorum::ShardHealth;
+use types::{RecordHeader, Slot};
 
 use crate::error::Error;
-use crate::properties::Extent;
+use crate::metadata::Extent;
 use crate::set::ErasureSet;
-use crate::shards::too_few;
+use crate::shards::missing_shards_error;
 
 /// Of which register.
-pub(crate) struct Whose {
-    pub(crate) register: Arc<Register>,
+pub(crate) struct KeyRef {
+    pub(crate) record_key: Arc<RecordKey>,
     pub(crate) slot: Slot,
 }
 
 /// The good shards of an inline row, by shard, from frames by place.
-pub(crate) fn open(
+pub(crate) fn verify_frames(
     set: &ErasureSet,
     extent: &Extent,
     frames: &[Option<Bytes>],
@@ -30,10 +30,10 @@ pub(crate) fn open(
     let key = ShardKey::new(set.deployment, extent.data, u32::from(extent.number));
     let len = usize::try_from(extent.size).unwrap_or(usize::MAX);
     let shard_len = extent.geometry.shard_len(len);
-    let mut bad = false;
-    for (place, frame) in frames.iter().enumerate() {
+    let mut saw_corruption = false;
+    for (drive_index, frame) in frames.iter().enumerate() {
         let Some(frame) = frame else { continue };
-        let index = placement::shard_on(u16::from(extent.rotation), place, set.len());
+        let index = placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
         let Ok(shard) = u8::try_from(index) else {
             continue;
         };
@@ -42,55 +42,55 @@ pub(crate) fn open(
             shard,
             geometry: extent.geometry,
         };
-        let good = key
-            .open_frame(id, shard_len, frame)
-            .map(|_| frame.slice(FRAME_HEAD_LEN..));
-        bad |= good.is_none();
-        if let (Some(slot), Some(good)) = (shards.get_mut(index), good) {
-            *slot = Some(good);
+        let valid = key
+            .read_frame(id, shard_len, frame)
+            .map(|_| frame.slice(FRAME_HEADER_LEN..));
+        saw_corruption |= valid.is_none();
+        if let (Some(slot), Some(valid)) = (shards.get_mut(index), valid) {
+            *slot = Some(valid);
         }
     }
-    bad
+    saw_corruption
 }
 
 /// Whether what a drive holds in a row is its shard.
-pub(crate) fn state(
+pub(crate) fn shard_state(
     set: &ErasureSet,
     extent: &Extent,
-    place: usize,
+    drive_index: usize,
     frame: Option<Bytes>,
-) -> Shard {
-    let (mut one, mut shards) = (vec![None; set.len()], vec![None; set.len()]);
-    if let Some(slot) = one.get_mut(place) {
+) -> ShardHealth {
+    let (mut single_frame, mut shards) = (vec![None; set.len()], vec![None; set.len()]);
+    if let Some(slot) = single_frame.get_mut(drive_index) {
         *slot = frame;
     }
-    open(set, extent, &one, &mut shards);
+    verify_frames(set, extent, &single_frame, &mut shards);
     match shards.iter().any(Option::is_some) {
-        true => Shard::Good,
-        false => Shard::Bad,
+        true => ShardHealth::Good,
+        false => ShardHealth::Bad,
     }
 }
 
 /// What became of the shards of an inline row.
-pub(crate) struct Gathered {
+pub(crate) struct InlineShards {
     /// The good ones, by shard.
     pub(crate) shards: Vec<Option<Bytes>>,
     /// Whether any frame was bad.
-    bad: bool,
+    saw_corruption: bool,
     /// Whether a drive that may have a good one did not answer.
     unknown: bool,
 }
 
-impl Gathered {
+impl InlineShards {
     /// The shards, the `lost` ones among them made from any k of the others.
-    pub(crate) fn rebuilt(
+    pub(crate) fn reconstruct(
         mut self,
         set: &ErasureSet,
         extent: &Extent,
         lost: &[usize],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         if self.shards.iter().flatten().count() < extent.geometry.data() {
-            return Err(too_few(self.unknown));
+            return Err(missing_shards_error(self.unknown));
         }
         rebuild(set, extent, &mut self.shards, lost)?;
         Ok(self.shards)
@@ -100,39 +100,43 @@ impl Gathered {
 /// All good shards of an inline row, asking all drives for frames until `enough`.
 pub(crate) async fn gather(
     set: &ErasureSet,
-    whose: &Whose,
+    key_ref: &KeyRef,
     extent: &Extent,
-    head: &Head,
+    header: &RecordHeader,
     frames: &[Option<Bytes>],
     enough: impl Fn(&[Option<Bytes>]) -> bool,
-) -> Gathered {
+) -> InlineShards {
     let mut shards = vec![None; set.len()];
-    let mut bad = open(set, extent, frames, &mut shards);
+    let mut saw_corruption = verify_frames(set, extent, frames, &mut shards);
     let mut unknown = false;
-    let mut copies = None;
+    let mut replicas = None;
     while !enough(&shards) {
-        let copies = copies.get_or_insert_with(|| set.copies(&whose.register, whose.slot, head));
-        let Some((place, copy)) = copies.next().await else {
+        let replicas = replicas
+            .get_or_insert_with(|| set.fetch_replicas(&key_ref.record_key, key_ref.slot, header));
+        let Some((drive_index, replica)) = replicas.next().await else {
             break;
         };
-        let mut one = vec![None; set.len()];
-        match (copy, one.get_mut(place)) {
-            (Ok(copy), Some(slot)) => *slot = copy.inline,
-            (Err(state), _) => unknown |= state == Shard::Unknown,
+        let mut single_frame = vec![None; set.len()];
+        match (replica, single_frame.get_mut(drive_index)) {
+            (Ok(replica), Some(slot)) => *slot = replica.inline,
+            (Err(state), _) => unknown |= state == ShardHealth::Unknown,
             (Ok(_), None) => {}
         }
-        bad |= open(set, extent, &one, &mut shards);
+        saw_corruption |= verify_frames(set, extent, &single_frame, &mut shards);
     }
-    Gathered {
+    InlineShards {
         shards,
-        bad,
+        saw_corruption,
         unknown,
     }
 }
 
 /// The data shards as they came, if all of them did.
-pub(crate) fn unproven(extent: &Extent, frames: &[Option<Bytes>]) -> Option<Vec<Bytes>> {
-    let len = FRAME_HEAD_LEN
+pub(crate) fn unverified_data_shards(
+    extent: &Extent,
+    frames: &[Option<Bytes>],
+) -> Option<Vec<Bytes>> {
+    let len = FRAME_HEADER_LEN
         + extent
             .geometry
             .shard_len(usize::try_from(extent.size).ok()?);
@@ -144,7 +148,7 @@ pub(crate) fn unproven(extent: &Extent, frames: &[Option<Bytes>]) -> Option<Vec<
                 frames.len(),
             ))?
             .as_ref()?;
-        (frame.len() == len).then(|| frame.slice(FRAME_HEAD_LEN..))
+        (frame.len() == len).then(|| frame.slice(FRAME_HEADER_LEN..))
     };
     (0..extent.geometry.data()).map(shard).collect()
 }
@@ -152,39 +156,39 @@ pub(crate) fn unproven(extent: &Extent, frames: &[Option<Bytes>]) -> Option<Vec<
 /// The bytes of an inline object, in pieces.
 pub(crate) async fn read(
     set: &Arc<ErasureSet>,
-    whose: &Whose,
+    key_ref: &KeyRef,
     extent: &Extent,
-    head: &Head,
+    header: &RecordHeader,
     frames: &[Option<Bytes>],
 ) -> Result<Vec<Bytes>, Error> {
     let k = extent.geometry.data();
-    let data_whole = |shards: &[Option<Bytes>]| shards.iter().take(k).all(Option::is_some);
+    let has_all_data = |shards: &[Option<Bytes>]| shards.iter().take(k).all(Option::is_some);
     let enough =
-        |shards: &[Option<Bytes>]| data_whole(shards) || shards.iter().flatten().count() >= k;
-    let gathered = gather(set, whose, extent, head, frames, enough).await;
-    if gathered.bad {
-        set.met_damage(&whose.register, whose.slot);
+        |shards: &[Option<Bytes>]| has_all_data(shards) || shards.iter().flatten().count() >= k;
+    let gathered = gather(set, key_ref, extent, header, frames, enough).await;
+    if gathered.saw_corruption {
+        set.report_corruption(&key_ref.record_key, key_ref.slot);
     }
-    let shards = if data_whole(&gathered.shards) {
+    let shards = if has_all_data(&gathered.shards) {
         gathered.shards
     } else {
         let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
         let lost: Vec<usize> = (0..k).filter(missing).collect();
-        gathered.rebuilt(set, extent, &lost)?
+        gathered.reconstruct(set, extent, &lost)?
     };
-    let mut left = usize::try_from(extent.size).map_err(|_| Error::Damaged)?;
-    let mut pieces = Vec::with_capacity(k);
+    let mut remaining = usize::try_from(extent.size).map_err(|_| Error::Damaged)?;
+    let mut chunks = Vec::with_capacity(k);
     let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
     for shard in shards.iter().take(k).flatten() {
-        let piece = shard.slice(..left.min(shard.len()));
-        left -= piece.len();
-        crc.update(&piece);
-        pieces.push(piece);
+        let chunk = shard.slice(..remaining.min(shard.len()));
+        remaining -= chunk.len();
+        crc.update(&chunk);
+        chunks.push(chunk);
     }
-    if left > 0 || crc.finalize() != extent.crc {
+    if remaining > 0 || crc.finalize() != extent.crc {
         return Err(Error::Damaged);
     }
-    Ok(pieces)
+    Ok(chunks)
 }
 
 /// Fills in shards that are lost, from any k that are there.

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use drive::{Register, Scan, Space, Want};
+use drive::{KeySpace, RecordKey, Scan, VersionSelector};
 use futures_util::future::join_all;
-use quorum::Listing;
-use types::{BucketId, Head, ObjectKey, Slot};
+use quorum::ListDecision;
+use types::{BucketId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::Error;
-use crate::place::Spot;
+use crate::location::KeyLocation;
 use crate::scan::SetScan;
 use crate::set::ErasureSet;
 
@@ -26,19 +26,19 @@ pub struct ListRequest {
     /// Common prefixes end with this.
     pub delimiter: Option<String>,
     /// At most so many keys and common prefixes.
-    pub entries_max: usize,
+    pub max_entries: usize,
 }
 
 /// One thing in a list, in the order of names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Listed {
+pub enum ListItem {
     /// An object.
-    Key(String, Head),
+    Key(String, RecordHeader),
     /// A common prefix.
     Prefix(String),
 }
 
-impl Listed {
+impl ListItem {
     /// The key or prefix.
     pub fn name(&self) -> &str {
         match self {
@@ -51,74 +51,81 @@ impl Listed {
 #[derive(Debug, Clone, Default)]
 pub struct ListPage {
     /// What there is, in order.
-    pub entries: Vec<Listed>,
+    pub entries: Vec<ListItem>,
     /// Whether there is more.
     pub truncated: bool,
 }
 
 /// What a list shows of a key.
-pub(crate) trait View {
+pub(crate) trait ListView {
     /// What there is to show.
-    type Shown: Send;
+    type Item: Send;
 
     /// The rows that decide it.
-    const WANT: Want;
+    const SELECTOR: VersionSelector;
 
     /// Decides a key from the scans of a set's drives, by place.
-    fn decide<'a, I>(drives: usize, answers: &[Option<I>]) -> Listing<Self::Shown>
+    fn decide<'a, I>(drives: usize, responses: &[Option<I>]) -> ListDecision<Self::Item>
     where
-        I: Iterator<Item = (&'a Head, bool)> + Clone;
+        I: Iterator<Item = (&'a RecordHeader, bool)> + Clone;
 
     /// Reads a key of which the scans do not tell.
-    fn ask(
+    fn read_key(
         set: &Arc<ErasureSet>,
-        spot: &Spot,
-    ) -> impl Future<Output = Result<Option<Self::Shown>, Error>> + Send;
+        loc: &KeyLocation,
+    ) -> impl Future<Output = Result<Option<Self::Item>, Error>> + Send;
 
     /// What there is to show of a key that two sets have, because it is being moved.
-    fn join(one: Self::Shown, other: Self::Shown) -> Self::Shown;
+    fn merge(one: Self::Item, other: Self::Item) -> Self::Item;
 }
 
 /// Keys whose current version is an object.
-pub(crate) struct Current;
+pub(crate) struct CurrentView;
 
-impl View for Current {
-    type Shown = Head;
-    const WANT: Want = Want::Latest;
+impl ListView for CurrentView {
+    type Item = RecordHeader;
+    const SELECTOR: VersionSelector = VersionSelector::Latest;
 
-    fn decide<'a, I>(drives: usize, answers: &[Option<I>]) -> Listing<Head>
+    fn decide<'a, I>(drives: usize, responses: &[Option<I>]) -> ListDecision<RecordHeader>
     where
-        I: Iterator<Item = (&'a Head, bool)> + Clone,
+        I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
     {
-        quorum::list(drives, answers)
+        quorum::decide_listing(drives, responses)
     }
 
-    async fn ask(set: &Arc<ErasureSet>, spot: &Spot) -> Result<Option<Head>, Error> {
-        let found = set.listed_current(spot).await?;
-        Ok(found.filter(|head| head.kind == types::Kind::Object))
+    async fn read_key(
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+    ) -> Result<Option<RecordHeader>, Error> {
+        let found = set.listed_current(loc).await?;
+        Ok(found.filter(|header| header.kind == types::RecordKind::Object))
     }
 
-    fn join(one: Head, other: Head) -> Head {
-        if one.born < other.born { other } else { one }
+    fn merge(one: RecordHeader, other: RecordHeader) -> RecordHeader {
+        if one.created_seq < other.created_seq {
+            other
+        } else {
+            one
+        }
     }
 }
 
 /// Where a list begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum ListStart {
     /// Behind the key that the request names.
-    Behind,
+    AfterMarker,
     /// With it: only some of it was shown.
-    Within,
+    AtMarker,
 }
 
 /// The scan that a request means.
-fn scan_of(request: &ListRequest, begin: Begin, want: Want) -> Scan {
-    let prefix = Register::prefix(request.bucket, Space::Objects, &request.prefix);
+fn build_scan(request: &ListRequest, list_start: ListStart, selector: VersionSelector) -> Scan {
+    let prefix = RecordKey::prefix(request.bucket, KeySpace::Objects, &request.prefix);
     let start = match &request.after {
         Some(after) if *after >= request.prefix => {
-            let mut start = Register::prefix(request.bucket, Space::Objects, after);
-            if begin == Begin::Behind {
+            let mut start = RecordKey::prefix(request.bucket, KeySpace::Objects, after);
+            if list_start == ListStart::AfterMarker {
                 // The register of the key itself ends with NUL, so this is just past it.
                 start.push(1);
             }
@@ -134,13 +141,13 @@ fn scan_of(request: &ListRequest, begin: Begin, want: Want) -> Scan {
         start,
         prefix,
         delimiter,
-        want,
-        rows_max: request.entries_max + 1,
+        selector,
+        max_records: request.max_entries + 1,
     }
 }
 
 /// The smallest index key past everything that begins with `prefix`.
-pub(crate) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
+pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
     if let Some(last) = prefix.last_mut() {
         *last += 1;
@@ -149,12 +156,12 @@ pub(crate) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
 }
 
 /// The next thing of a list, as its view shows it.
-pub(crate) enum Next<T> {
+pub(crate) enum MergeItem<T> {
     Key(String, T),
     Prefix(String),
 }
 
-impl<T> Next<T> {
+impl<T> MergeItem<T> {
     fn name(&self) -> &str {
         match self {
             Self::Key(name, _) | Self::Prefix(name) => name,
@@ -163,71 +170,75 @@ impl<T> Next<T> {
 }
 
 /// One set's part of a list: what it would show, in order.
-struct Part<V: View> {
+struct SetListing<V: ListView> {
     scan: SetScan,
-    finder: Finder,
-    head: Option<Next<V::Shown>>,
+    locator: KeyLocator,
+    peeked: Option<MergeItem<V::Item>>,
 }
 
 /// How a list finds the keys of which the scans do not tell.
 #[derive(Clone)]
-pub(crate) struct Finder {
+pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
     /// The old home of a key and its new one, if its slot is on the move. None if no slot is.
-    pub(crate) homes_of: Option<Arc<HomesOf>>,
+    pub(crate) migration_sets: Option<Arc<MigrationSetsFn>>,
 }
 
-pub(crate) type HomesOf = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
+pub(crate) type MigrationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
 
-impl<V: View> Part<V> {
-    async fn begin(
+impl<V: ListView> SetListing<V> {
+    async fn start(
         set: &Arc<ErasureSet>,
-        finder: Finder,
+        locator: KeyLocator,
         request: &ListRequest,
-        begin: Begin,
+        list_start: ListStart,
     ) -> Result<Self, Error> {
-        let mut part = Self {
-            scan: SetScan::begin(set, scan_of(request, begin, V::WANT)).await?,
-            finder,
-            head: None,
+        let mut listing = Self {
+            scan: SetScan::start(set, build_scan(request, list_start, V::SELECTOR)).await?,
+            locator,
+            peeked: None,
         };
-        part.advance(request).await?;
-        Ok(part)
+        listing.advance(request).await?;
+        Ok(listing)
     }
 
     /// Moves to the next thing that this set shows.
     async fn advance(&mut self, request: &ListRequest) -> Result<(), Error> {
-        self.head = None;
+        self.peeked = None;
         while let Some(entry) = self.scan.next::<V>().await? {
-            let shown = match entry.listing {
-                Listing::Show(shown) => Some(shown),
-                Listing::Hide => None,
-                Listing::Ask => self.ask(&self.scan.set, request, &entry.key).await?,
-            };
-            let shown = match shown {
-                // The current version is the last to leave.
-                Some(shown) if V::WANT == Want::Latest => Some(shown),
-                here => {
-                    let there = self.ask_homes(request, &entry.key).await?;
-                    here.into_iter().chain(there).reduce(V::join)
+            let item = match entry.listing {
+                ListDecision::Include(item) => Some(item),
+                ListDecision::Omit => None,
+                ListDecision::Undecided => {
+                    self.read_key(&self.scan.set, request, &entry.key).await?
                 }
             };
-            match (shown, common_prefix(request, &entry.key)) {
+            let item = match item {
+                // The current version is the last to leave.
+                Some(item) if V::SELECTOR == VersionSelector::Latest => Some(item),
+                local => {
+                    let migrated = self.read_migrating_key(request, &entry.key).await?;
+                    local.into_iter().chain(migrated).reduce(V::merge)
+                }
+            };
+            match (item, common_prefix(request, &entry.key)) {
                 (None, None) => {}
                 (None, Some(_)) => {
                     // Drives may have skipped what shares its prefix.
-                    let mut start = Register::prefix(request.bucket, Space::Objects, &entry.key);
+                    let mut start =
+                        RecordKey::prefix(request.bucket, KeySpace::Objects, &entry.key);
                     start.push(1);
                     self.scan.rewind(&start).await?;
                 }
-                (Some(shown), None) => {
-                    self.head = Some(Next::Key(entry.key, shown));
+                (Some(item), None) => {
+                    self.peeked = Some(MergeItem::Key(entry.key, item));
                     return Ok(());
                 }
                 (Some(_), Some(prefix)) => {
-                    let start = past(Register::prefix(request.bucket, Space::Objects, prefix));
+                    let start =
+                        prefix_end(RecordKey::prefix(request.bucket, KeySpace::Objects, prefix));
                     self.scan.seek(&start).await?;
-                    self.head = Some(Next::Prefix(prefix.to_owned()));
+                    self.peeked = Some(MergeItem::Prefix(prefix.to_owned()));
                     return Ok(());
                 }
             }
@@ -236,33 +247,37 @@ impl<V: View> Part<V> {
     }
 
     /// Reads one key as GET would.
-    async fn ask(
+    async fn read_key(
         &self,
         set: &Arc<ErasureSet>,
         request: &ListRequest,
         key: &str,
-    ) -> Result<Option<V::Shown>, Error> {
+    ) -> Result<Option<V::Item>, Error> {
         let key = ObjectKey::parse(key)?;
-        let register = Arc::new(Register::object(request.bucket, &key));
-        let slot = (self.finder.slot_of)(&key);
-        V::ask(set, &Spot::bare(register, slot)).await
+        let record_key = Arc::new(RecordKey::object(request.bucket, &key));
+        let slot = (self.locator.slot_of)(&key);
+        V::read_key(set, &KeyLocation::without_rotation(record_key, slot)).await
     }
 
     /// What is gone here may have been moved after its other home was looked at. It leaves a new home, too, if the slot
     /// turned back and its earlier mover has not heard of that; and then it may have been brought back since.
-    async fn ask_homes(&self, request: &ListRequest, key: &str) -> Result<Option<V::Shown>, Error> {
-        let Some(homes_of) = &self.finder.homes_of else {
+    async fn read_migrating_key(
+        &self,
+        request: &ListRequest,
+        key: &str,
+    ) -> Result<Option<V::Item>, Error> {
+        let Some(migration_sets) = &self.locator.migration_sets else {
             return Ok(None);
         };
-        let Some([old, new]) = homes_of(&ObjectKey::parse(key)?) else {
+        let Some([source, target]) = migration_sets(&ObjectKey::parse(key)?) else {
             return Ok(None);
         };
-        let first = match old.number == self.scan.set.number {
+        let in_source = match source.number == self.scan.set.number {
             true => None,
-            false => self.ask(&old, request, key).await?,
+            false => self.read_key(&source, request, key).await?,
         };
-        let then = self.ask(&new, request, key).await?;
-        Ok(first.into_iter().chain(then).reduce(V::join))
+        let in_target = self.read_key(&target, request, key).await?;
+        Ok(in_source.into_iter().chain(in_target).reduce(V::merge))
     }
 }
 
@@ -274,59 +289,66 @@ fn common_prefix<'a>(request: &ListRequest, key: &'a str) -> Option<&'a str> {
 }
 
 /// A list over all sets, in order.
-pub(crate) struct Merge<'a, V: View> {
+pub(crate) struct MergedListing<'a, V: ListView> {
     request: &'a ListRequest,
-    parts: Vec<Part<V>>,
+    listings: Vec<SetListing<V>>,
 }
 
-impl<'a, V: View> Merge<'a, V> {
-    pub(crate) async fn begin(
+impl<'a, V: ListView> MergedListing<'a, V> {
+    pub(crate) async fn start(
         sets: &[Arc<ErasureSet>],
-        finder: &Finder,
+        locator: &KeyLocator,
         request: &'a ListRequest,
-        begin: Begin,
+        list_start: ListStart,
     ) -> Result<Self, Error> {
-        let parts = sets
+        let listings = sets
             .iter()
-            .map(|set| Part::begin(set, finder.clone(), request, begin));
-        let parts = join_all(parts).await.into_iter();
+            .map(|set| SetListing::start(set, locator.clone(), request, list_start));
+        let listings = join_all(listings).await.into_iter();
         Ok(Self {
             request,
-            parts: parts.collect::<Result<_, _>>()?,
+            listings: listings.collect::<Result<_, _>>()?,
         })
     }
 
     /// The next key or common prefix. `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Next<V::Shown>>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<MergeItem<V::Item>>, Error> {
         loop {
-            let heads = self.parts.iter().filter_map(|part| part.head.as_ref());
-            let Some(first) = heads.map(Next::name).min().map(str::to_owned) else {
+            let items = self
+                .listings
+                .iter()
+                .filter_map(|listing| listing.peeked.as_ref());
+            let Some(first) = items.map(MergeItem::name).min().map(str::to_owned) else {
                 return Ok(None);
             };
-            let mut taken = None;
-            for part in &mut self.parts {
-                if part.head.as_ref().is_some_and(|head| head.name() == first) {
-                    taken = match (taken, part.head.take()) {
-                        (Some(Next::Key(key, one)), Some(Next::Key(_, other))) => {
-                            Some(Next::Key(key, V::join(one, other)))
+            let mut merged = None;
+            for listing in &mut self.listings {
+                if listing
+                    .peeked
+                    .as_ref()
+                    .is_some_and(|item| item.name() == first)
+                {
+                    merged = match (merged, listing.peeked.take()) {
+                        (Some(MergeItem::Key(key, one)), Some(MergeItem::Key(_, other))) => {
+                            Some(MergeItem::Key(key, V::merge(one, other)))
                         }
-                        (_, head) => head,
+                        (_, item) => item,
                     };
-                    part.advance(self.request).await?;
+                    listing.advance(self.request).await?;
                 }
             }
-            if taken
+            if merged
                 .as_ref()
-                .is_some_and(|taken| !self.shown_before(taken))
+                .is_some_and(|merged| !self.was_on_earlier_page(merged))
             {
-                return Ok(taken);
+                return Ok(merged);
             }
         }
     }
 
     /// A common prefix that ends at or before the marker was shown on an earlier page.
-    fn shown_before(&self, next: &Next<V::Shown>) -> bool {
-        let (Next::Prefix(prefix), Some(after)) = (next, &self.request.after) else {
+    fn was_on_earlier_page(&self, next: &MergeItem<V::Item>) -> bool {
+        let (MergeItem::Prefix(prefix), Some(after)) = (next, &self.request.after) else {
             return false;
         };
         after.starts_with(prefix.as_str()) || after >= prefix
@@ -336,22 +358,23 @@ impl<'a, V: View> Merge<'a, V> {
 /// Lists over all sets.
 pub(crate) async fn list(
     sets: &[Arc<ErasureSet>],
-    finder: &Finder,
+    locator: &KeyLocator,
     request: &ListRequest,
 ) -> Result<ListPage, Error> {
     let mut page = ListPage::default();
-    if request.entries_max == 0 {
+    if request.max_entries == 0 {
         return Ok(page);
     }
-    let mut merge = Merge::<Current>::begin(sets, finder, request, Begin::Behind).await?;
+    let mut merge =
+        MergedListing::<CurrentView>::start(sets, locator, request, ListStart::AfterMarker).await?;
     while let Some(next) = merge.next().await? {
-        if page.entries.len() == request.entries_max {
+        if page.entries.len() == request.max_entries {
             page.truncated = true;
             return Ok(page);
         }
         page.entries.push(match next {
-            Next::Key(key, head) => Listed::Key(key, head),
-            Next::Prefix(prefix) => Listed::Prefix(prefix),
+            MergeItem::Key(key, header) => ListItem::Key(key, header),
+            MergeItem::Prefix(prefix) => ListItem::Prefix(prefix),
         });
     }
     Ok(page)
@@ -362,9 +385,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn past_a_prefix_is_past_all_that_begin_with_it() {
-        assert_eq!(past(vec![1, 2]), vec![1, 3]);
-        assert_eq!(past(vec![1, 255]), vec![2]);
+    fn prefix_end_is_above_all_keys_with_prefix() {
+        assert_eq!(prefix_end(vec![1, 2]), vec![1, 3]);
+        assert_eq!(prefix_end(vec![1, 255]), vec![2]);
     }
 
     #[test]
@@ -374,7 +397,7 @@ mod tests {
             prefix: prefix.into(),
             after: None,
             delimiter: Some(delimiter.into()),
-            entries_max: 1,
+            max_entries: 1,
         };
         assert_eq!(common_prefix(&request("", "/"), "a/b/c"), Some("a/"));
         assert_eq!(common_prefix(&request("a/", "/"), "a/b/c"), Some("a/b/"));

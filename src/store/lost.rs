@@ -7,44 +7,44 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::{NO_SHARD, Row, RowAnswer, RowsRequest, Want};
-use quorum::{Ballot, Decided, History, Places};
-use types::{Head, Placed};
+use drive::{DriveRecord, NO_SHARD, Record, RecordsRequest, VersionSelector};
+use quorum::{DecidedRecord, DriveMask, History, QuorumResponses};
+use types::{DataLocation, RecordHeader};
 
-use crate::commit::{Parcel, commit_again};
+use crate::commit::{CommitPayload, replicate_record};
 use crate::damage::{DamageKind, DamagedVersion};
 use crate::error::{Cause, Error};
-use crate::heal::{Aim, Healed, Patient};
-use crate::holder::Lease;
-use crate::mend::Mended;
-use crate::rewrite::find_row;
-use crate::set::Asked;
+use crate::heal::{HealMode, HealTarget, KeyHealReport};
+use crate::heal_parts::VersionRepair;
+use crate::leaseholder::Lease;
+use crate::rewrite::fetch_record;
+use crate::set::DriveResponses;
 
 /// The input of one round of repairs.
 pub(crate) struct RepairRound<'a> {
     pub(crate) lease: Lease,
     /// The responses. Their ballot omits records whose metadata is damaged.
-    pub(crate) asked: &'a Asked,
+    pub(crate) responses: &'a DriveResponses,
     /// The ballot from which the history was decided.
-    pub(crate) votes: &'a Ballot,
+    pub(crate) votes: &'a QuorumResponses,
 }
 
 /// Returns the substitute for a record whose metadata no drive can read.
-pub(crate) fn header_only(head: Head) -> Arc<Row> {
-    Arc::new(Row {
-        head,
+pub(crate) fn header_only(header: RecordHeader) -> Arc<Record> {
+    Arc::new(Record {
+        header,
         files: [].into(),
-        tail: Bytes::new(),
+        metadata: Bytes::new(),
     })
 }
 
 /// Makes a [`header_only`] record look like any other record with damaged metadata.
-pub(crate) fn strip_substitute(mut answer: RowAnswer) -> RowAnswer {
-    answer.row.take_if(|row| row.tail.is_empty());
-    answer
+pub(crate) fn strip_substitute(mut response: DriveRecord) -> DriveRecord {
+    response.record.take_if(|record| record.metadata.is_empty());
+    response
 }
 
-impl Patient<'_> {
+impl HealTarget<'_> {
     /// Repairs and counts all versions, and records the damaged ones.
     ///
     /// Returns the history of those versions whose older records may be discarded.
@@ -52,46 +52,47 @@ impl Patient<'_> {
         &self,
         round: &RepairRound<'_>,
         history: &History,
-        healed: &mut Healed,
+        report: &mut KeyHealReport,
     ) -> Result<History, Error> {
         let (mut intact, mut damaged) = (history.clone(), Vec::<DamagedVersion>::new());
         intact.versions.clear();
         // Whether the last damaged version would revert to the next version in the history.
         let mut needs_previous = false;
         for version in &history.versions {
-            let head = version.head;
-            let is_presumed = history.presumed.contains(&head);
-            let mended = self.repair_record(round, version, is_presumed).await?;
-            healed.add(&mended);
-            healed.rows += 1;
-            healed.whole += u64::from(mended.whole && !is_presumed);
-            let is_readable = mended.is_readable() && !is_presumed;
+            let header = version.header;
+            let is_presumed = history.presumed.contains(&header);
+            let repair = self.repair_record(round, version, is_presumed).await?;
+            report.add(&repair);
+            report.versions += 1;
+            report.healthy += u64::from(repair.healthy && !is_presumed);
+            let is_readable = repair.is_readable() && !is_presumed;
             if !version.is_tombstone()
                 && std::mem::take(&mut needs_previous)
                 && let Some(newer) = damaged.last_mut()
             {
-                newer.previous = is_readable.then_some(head);
+                newer.previous = is_readable.then_some(header);
             }
-            if is_readable || version.settled {
+            if is_readable || version.marked_committed {
                 intact.versions.push(*version);
             }
-            let all_responded = round.votes.answered().len() == self.set.len();
-            let kind = if mended.lost && (all_responded || !is_presumed) {
+            let all_responded = round.votes.responded().len() == self.set.len();
+            let kind = if repair.lost && (all_responded || !is_presumed) {
                 DamageKind::Lost
-            } else if is_presumed || mended.unavailable && is_unconfirmed(round.asked, version) {
+            } else if is_presumed || repair.unavailable && is_unconfirmed(round.responses, version)
+            {
                 DamageKind::Undecidable
             } else {
                 continue;
             };
             let mut damage = DamagedVersion {
-                head,
+                header,
                 kind,
                 previous: None,
             };
-            needs_previous =
-                version.settled || !self.repair_replaced(round, &mut damage, healed).await?;
-            healed.lost += u64::from(damage.kind == DamageKind::Lost);
-            healed.undecidable += u64::from(damage.kind == DamageKind::Undecidable);
+            needs_previous = version.marked_committed
+                || !self.repair_replaced(round, &mut damage, report).await?;
+            report.lost += u64::from(damage.kind == DamageKind::Lost);
+            report.undecidable += u64::from(damage.kind == DamageKind::Undecidable);
             damaged.push(damage);
         }
         *self.damaged.lock() = damaged;
@@ -103,31 +104,32 @@ impl Patient<'_> {
         &self,
         round: &RepairRound<'_>,
         damage: &mut DamagedVersion,
-        healed: &mut Healed,
+        report: &mut KeyHealReport,
     ) -> Result<bool, Error> {
-        let (mut newer, mut replaces_content) = (damage.head, false);
+        let (mut newer, mut replaces_content) = (damage.header, false);
         while let Some(history) = quorum::history_before(round.votes, &newer) {
             let mut versions = history.versions.iter();
-            let Some(older) = versions.find(|it| it.head.version == newer.version) else {
+            let Some(older) = versions.find(|it| it.header.version == newer.version) else {
                 break;
             };
-            let is_presumed = history.presumed.contains(&older.head);
-            let mended = self.repair_record(round, older, is_presumed).await?;
-            healed.add(&mended);
+            let is_presumed = history.presumed.contains(&older.header);
+            let repair = self.repair_record(round, older, is_presumed).await?;
+            report.add(&repair);
             if older.is_tombstone() {
                 break;
             }
-            replaces_content |= older.head.born != damage.head.born || mended.is_readable();
-            if mended.is_readable() {
-                damage.previous.get_or_insert(older.head);
-            } else if !mended.lost {
+            replaces_content |=
+                older.header.created_seq != damage.header.created_seq || repair.is_readable();
+            if repair.is_readable() {
+                damage.previous.get_or_insert(older.header);
+            } else if !repair.lost {
                 // The previous content may return with a drive.
                 damage.kind = DamageKind::Undecidable;
             }
-            if older.settled || mended.is_readable() && !is_presumed {
+            if older.marked_committed || repair.is_readable() && !is_presumed {
                 break;
             }
-            newer = older.head;
+            newer = older.header;
         }
         Ok(replaces_content)
     }
@@ -136,48 +138,58 @@ impl Patient<'_> {
     async fn repair_record(
         &self,
         round: &RepairRound<'_>,
-        version: &Decided,
+        version: &DecidedRecord,
         is_presumed: bool,
-    ) -> Result<Mended, Error> {
-        let (head, lease, asked) = (&version.head, round.lease, round.asked);
+    ) -> Result<VersionRepair, Error> {
+        let (header, lease, responses) = (&version.header, round.lease, round.responses);
         // A voting drive that lacks a presumed record is evidence that it never committed.
-        let is_target = |place: &usize| !is_presumed || !round.votes.voters().contains(*place);
-        let targets: Places = (0..self.set.len()).filter(is_target).collect();
-        let lacks = |place: &usize| asked.copy(*place, head).is_none();
-        let missing: Places = asked.readable().and(targets).iter().filter(lacks).collect();
-        let mut mended = self.repair_shards(lease, asked, version, targets).await?;
-        if mended.unavailable && (is_presumed || is_unconfirmed(asked, version)) {
-            mended.lacking = Places::NONE;
-        } else if !mended.lost {
-            mended.lacking = mended.lacking.or(missing);
-            return Ok(mended);
+        let is_target =
+            |drive_index: &usize| !is_presumed || !round.votes.voters().contains(*drive_index);
+        let targets: DriveMask = (0..self.set.len()).filter(is_target).collect();
+        let lacks = |drive_index: &usize| responses.replica(*drive_index, header).is_none();
+        let missing: DriveMask = responses
+            .readable()
+            .intersection(targets)
+            .iter()
+            .filter(lacks)
+            .collect();
+        let mut repair = self
+            .repair_shards(lease, responses, version, targets)
+            .await?;
+        if repair.unavailable && (is_presumed || is_unconfirmed(responses, version)) {
+            repair.stale = DriveMask::NONE;
+        } else if !repair.lost {
+            repair.stale = repair.stale.union(missing);
+            return Ok(repair);
         }
-        mended.lacking = mended.lacking.or(missing);
-        if self.aim == Aim::Mend && !missing.is_empty() && mended.repaired == 0 {
-            let parcel = self.without_shards(asked, head, missing).await?;
-            mended.repaired = commit_again(self.set, lease, parcel).await;
+        repair.stale = repair.stale.union(missing);
+        if self.mode == HealMode::Repair && !missing.is_empty() && repair.repaired == 0 {
+            let payload = self.without_shards(responses, header, missing).await?;
+            repair.repaired = replicate_record(self.set, lease, payload).await;
         }
-        Ok(mended)
+        Ok(repair)
     }
 
     async fn without_shards(
         &self,
-        asked: &Asked,
-        head: &Head,
-        ready: Places,
-    ) -> Result<Parcel, Error> {
-        let (register, slot) = (&self.whose.register, self.whose.slot);
+        responses: &DriveResponses,
+        header: &RecordHeader,
+        ready: DriveMask,
+    ) -> Result<CommitPayload, Error> {
+        let (record_key, slot) = (&self.key_ref.record_key, self.key_ref.slot);
         let mut inline = vec![Some(NO_SHARD); self.set.len()];
-        for (place, frame) in inline.iter_mut().enumerate() {
-            if ready.contains(place) && head.placed == Placed::Inline {
-                *frame = self.frame_of_any_row(asked, head, place).await?;
+        for (drive_index, frame) in inline.iter_mut().enumerate() {
+            if ready.contains(drive_index) && header.location == DataLocation::Inline {
+                *frame = self
+                    .find_inline_frame(responses, header, drive_index)
+                    .await?;
             }
         }
-        Ok(Parcel {
-            register: Arc::clone(register),
-            row: match find_row(self.set, register, slot, head).await {
-                Err(Error::Damaged) => header_only(*head),
-                row => row?,
+        Ok(CommitPayload {
+            record_key: Arc::clone(record_key),
+            record: match fetch_record(self.set, record_key, slot, header).await {
+                Err(Error::Damaged) => header_only(*header),
+                record => record?,
             },
             inline,
             ready,
@@ -185,34 +197,40 @@ impl Patient<'_> {
     }
 
     /// A drive that missed a change of tags has its frame in the row before, which goes once the new one is there.
-    async fn frame_of_any_row(
+    async fn find_inline_frame(
         &self,
-        asked: &Asked,
-        head: &Head,
-        place: usize,
+        responses: &DriveResponses,
+        header: &RecordHeader,
+        drive_index: usize,
     ) -> Result<Option<Bytes>, Error> {
-        let mut rows = asked.ballot.rows_of(place).iter().map(|row| &row.head);
-        let same = rows.find(|row| row.placed == Placed::Inline && row.data == head.data);
-        let (Some(same), Some(drive)) = (same, self.set.drives.get(place)) else {
+        let mut records = responses
+            .votes
+            .records_of(drive_index)
+            .iter()
+            .map(|record| &record.header);
+        let same_data = records.find(|record| {
+            record.location == DataLocation::Inline && record.data_id == header.data_id
+        });
+        let (Some(same_data), Some(drive)) = (same_data, self.set.drives.get(drive_index)) else {
             return Ok(Some(NO_SHARD));
         };
-        let rows = drive.rows(RowsRequest {
-            raise: None,
-            slot: self.whose.slot,
-            register: Arc::clone(&self.whose.register),
-            want: Want::Exact(same.born, same.order),
+        let records = drive.read_records(RecordsRequest {
+            raise_fence: None,
+            slot: self.key_ref.slot,
+            record_key: Arc::clone(&self.key_ref.record_key),
+            selector: VersionSelector::Exact(same_data.created_seq, same_data.seq),
         });
-        let unread = |_| Error::Unavailable(Cause::ShardUnreadable);
-        let found = rows.await.map_err(unread)?.pop();
-        Ok(found.and_then(|row| row.inline).or(Some(NO_SHARD)))
+        let read_error = |_| Error::Unavailable(Cause::ShardUnreadable);
+        let found = records.await.map_err(read_error)?.pop();
+        Ok(found.and_then(|record| record.inline).or(Some(NO_SHARD)))
     }
 }
 
 /// Whether a record may owe its write quorum to copies without shards.
-fn is_unconfirmed(asked: &Asked, version: &Decided) -> bool {
+fn is_unconfirmed(responses: &DriveResponses, version: &DecidedRecord) -> bool {
     let mut copies = version
-        .on
+        .drives
         .iter()
-        .filter_map(|place| asked.copy(place, &version.head));
-    !version.settled && copies.any(|copy| copy.inline == Some(NO_SHARD))
+        .filter_map(|drive_index| responses.replica(drive_index, &version.header));
+    !version.marked_committed && copies.any(|copy| copy.inline == Some(NO_SHARD))
 }

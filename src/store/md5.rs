@@ -17,19 +17,19 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Blocks of one stream that may wait: what it takes that its chain never does.
-const AHEAD: u32 = 2;
+const MAX_QUEUED_BLOCKS: u32 = 2;
 
 /// How long a block waits, at most, for others to be hashed with, while its upload goes on.
-const GATHER: Duration = Duration::from_millis(16);
+const BATCH_DELAY: Duration = Duration::from_millis(16);
 /// The same for a block whose upload waits for its hash. The shards are on their way to the disk
 /// meanwhile, which takes about as long.
-const GATHER_PRESSING: Duration = Duration::from_millis(4);
+const URGENT_BATCH_DELAY: Duration = Duration::from_millis(4);
 
 /// Threads that hash: with two, a lone upload's neighbour does not wait for its whole block.
 const THREADS: usize = 2;
 
 /// Where long bodies are hashed, off the async threads.
-pub(crate) struct Md5Lanes {
+pub(crate) struct Md5Pool {
     queue: Arc<Queue>,
     threads: usize,
 }
@@ -39,46 +39,46 @@ pub(crate) struct Md5Stream {
     queue: Arc<Queue>,
     stream: Arc<Stream>,
     /// There is no thread for it: each block is hashed as it comes.
-    at_once: bool,
+    hash_inline: bool,
 }
 
 #[derive(Default)]
 struct Queue {
-    waiting: Mutex<Waiting>,
-    news: Condvar,
+    state: Mutex<QueueState>,
+    changed: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     /// Each stream at most once: a thread takes one block of it, and then puts it back.
     streams: VecDeque<Arc<Stream>>,
     /// Since when the first of them waits.
     since: Option<Instant>,
     /// Since when an upload waits for one of them.
-    pressing_since: Option<Instant>,
+    urgent_since: Option<Instant>,
     /// Streams that are not finished.
-    alive: usize,
+    active_streams: usize,
     closed: bool,
 }
 
-impl Waiting {
+impl QueueState {
     /// How long what waits may go on waiting before one more thread hashes; `None` if nothing
     /// waits. Few streams are shared out over the threads. More gather, so that they fill the
     /// lanes of one thread: sixteen side by side cost what two cost one after the other.
-    fn patience(&self) -> Option<Duration> {
+    fn batch_delay(&self) -> Option<Duration> {
         if self.streams.is_empty() {
             return None;
         }
-        let few = self.alive <= THREADS;
-        let all = self.streams.len() >= self.alive.min(Md5::lanes());
+        let few = self.active_streams <= THREADS;
+        let all = self.streams.len() >= self.active_streams.min(Md5::lanes());
         if few || all {
             return Some(Duration::ZERO);
         }
-        let left = |most: Duration, since: Option<Instant>| {
-            since.map_or(most, |since| most.saturating_sub(since.elapsed()))
+        let remaining = |limit: Duration, since: Option<Instant>| {
+            since.map_or(limit, |since| limit.saturating_sub(since.elapsed()))
         };
-        let patience = left(GATHER, self.since);
-        Some(patience.min(left(GATHER_PRESSING, self.pressing_since)))
+        let delay = remaining(BATCH_DELAY, self.since);
+        Some(delay.min(remaining(URGENT_BATCH_DELAY, self.urgent_since)))
     }
 
     fn push(&mut self, streams: impl IntoIterator<Item = Arc<Stream>>) {
@@ -89,27 +89,27 @@ impl Waiting {
     }
 
     /// What a thread takes at once.
-    fn take(&mut self) -> Vec<Arc<Stream>> {
-        let most = if self.alive <= THREADS {
+    fn take_batch(&mut self) -> Vec<Arc<Stream>> {
+        let limit = if self.active_streams <= THREADS {
             1
         } else {
             Md5::lanes()
         };
-        let count = self.streams.len().min(most);
-        let taken = self.streams.drain(..count).collect();
+        let count = self.streams.len().min(limit);
+        let batch = self.streams.drain(..count).collect();
         let rest = (!self.streams.is_empty()).then(Instant::now);
-        (self.since, self.pressing_since) = (rest, rest);
-        taken
+        (self.since, self.urgent_since) = (rest, rest);
+        batch
     }
 }
 
 impl Queue {
     /// An upload waits for its hash from now on.
-    fn press(&self) {
-        let mut waiting = self.waiting.lock();
-        if !waiting.streams.is_empty() {
-            waiting.pressing_since.get_or_insert_with(Instant::now);
-            self.news.notify_one();
+    fn mark_urgent(&self) {
+        let mut state = self.state.lock();
+        if !state.streams.is_empty() {
+            state.urgent_since.get_or_insert_with(Instant::now);
+            self.changed.notify_one();
         }
     }
 }
@@ -117,7 +117,7 @@ impl Queue {
 struct Stream {
     progress: Mutex<Progress>,
     /// For blocks that wait. Closed if the hash is lost.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
 }
 
 struct Progress {
@@ -129,9 +129,9 @@ struct Progress {
 }
 
 struct Block {
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     /// Given back once the block is hashed.
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A block in a thread's hands.
@@ -141,7 +141,7 @@ struct Job {
     block: Block,
 }
 
-impl Md5Lanes {
+impl Md5Pool {
     /// Starts the threads; they end when this is dropped. A runtime that has one thread has no other
     /// work to keep apart from hashing: there it is done in place.
     pub(crate) fn new() -> Self {
@@ -155,7 +155,7 @@ impl Md5Lanes {
             // Without its thread an upload would wait for ever; there is no service without it.
             thread::Builder::new()
                 .name("store-md5".to_owned())
-                .spawn(move || run(&queue))
+                .spawn(move || run_worker(&queue))
                 .expect("a process can start a thread");
         }
         Self { queue, threads }
@@ -170,13 +170,13 @@ impl Md5Lanes {
         };
         let stream = Stream {
             progress: Mutex::new(progress),
-            room: Arc::new(Semaphore::new(AHEAD as usize)),
+            capacity: Arc::new(Semaphore::new(MAX_QUEUED_BLOCKS as usize)),
         };
-        self.queue.waiting.lock().alive += 1;
+        self.queue.state.lock().active_streams += 1;
         Md5Stream {
             queue: Arc::clone(&self.queue),
             stream: Arc::new(stream),
-            at_once: self.threads == 0,
+            hash_inline: self.threads == 0,
         }
     }
 }
@@ -184,39 +184,44 @@ impl Md5Lanes {
 impl Md5Stream {
     /// Takes in a block's bytes; waits while too many wait before them. `false` if the hash is
     /// lost.
-    pub(crate) async fn update(&mut self, pieces: Vec<Bytes>) -> bool {
-        let Ok(room) = Arc::clone(&self.stream.room).acquire_owned().await else {
+    pub(crate) async fn update(&mut self, chunks: Vec<Bytes>) -> bool {
+        let Ok(permit) = Arc::clone(&self.stream.capacity).acquire_owned().await else {
             return false;
         };
         let block = Block {
-            pieces,
-            _room: room,
+            chunks,
+            _permit: permit,
         };
-        let (first, full) = {
+        let (was_idle, full) = {
             let mut progress = self.stream.progress.lock();
             progress.blocks.push_back(block);
-            let full = progress.blocks.len() >= AHEAD as usize;
+            let full = progress.blocks.len() >= MAX_QUEUED_BLOCKS as usize;
             (!std::mem::replace(&mut progress.scheduled, true), full)
         };
-        if first {
+        if was_idle {
             let stream = Arc::clone(&self.stream);
-            self.queue.waiting.lock().push([stream]);
-            self.queue.news.notify_one();
+            self.queue.state.lock().push([stream]);
+            self.queue.changed.notify_one();
         }
-        if self.at_once {
-            let waiting = self.queue.waiting.lock().take();
-            advance(&self.queue, waiting);
+        if self.hash_inline {
+            let batch = self.queue.state.lock().take_batch();
+            advance(&self.queue, batch);
         } else if full {
-            self.queue.press();
+            self.queue.mark_urgent();
         }
         true
     }
 
     /// The hash of everything; `None` if it is lost.
     pub(crate) async fn finish(self) -> Option<[u8; 16]> {
-        self.queue.press();
+        self.queue.mark_urgent();
         // All room is free once every block is hashed.
-        let _all = self.stream.room.acquire_many(AHEAD).await.ok()?;
+        let _all = self
+            .stream
+            .capacity
+            .acquire_many(MAX_QUEUED_BLOCKS)
+            .await
+            .ok()?;
         let state = self.stream.progress.lock().state.take();
         state.map(Md5::finalize)
     }
@@ -224,52 +229,52 @@ impl Md5Stream {
 
 impl Drop for Md5Stream {
     fn drop(&mut self) {
-        self.queue.waiting.lock().alive -= 1;
+        self.queue.state.lock().active_streams -= 1;
     }
 }
 
-impl Drop for Md5Lanes {
+impl Drop for Md5Pool {
     fn drop(&mut self) {
-        self.queue.waiting.lock().closed = true;
-        self.queue.news.notify_all();
+        self.queue.state.lock().closed = true;
+        self.queue.changed.notify_all();
     }
 }
 
-fn run(queue: &Queue) {
+fn run_worker(queue: &Queue) {
     loop {
-        let mut waiting = queue.waiting.lock();
+        let mut state = queue.state.lock();
         loop {
-            match waiting.patience() {
-                None if waiting.closed => return,
-                None => queue.news.wait(&mut waiting),
+            match state.batch_delay() {
+                None if state.closed => return,
+                None => queue.changed.wait(&mut state),
                 Some(Duration::ZERO) => break,
-                Some(patience) => {
-                    queue.news.wait_for(&mut waiting, patience);
+                Some(delay) => {
+                    queue.changed.wait_for(&mut state, delay);
                 }
             }
         }
-        let streams = waiting.take();
-        drop(waiting);
+        let streams = state.take_batch();
+        drop(state);
         advance(queue, streams);
     }
 }
 
 /// Hashes a block of each of these streams. Those that have more wait again.
 fn advance(queue: &Queue, streams: Vec<Arc<Stream>>) {
-    let mut jobs: Vec<Job> = streams.into_iter().filter_map(take).collect();
-    let again: Vec<Arc<Stream>> = match catch_unwind(AssertUnwindSafe(|| hash(&mut jobs))) {
-        Ok(()) => jobs.into_iter().filter_map(put_back).collect(),
+    let mut jobs: Vec<Job> = streams.into_iter().filter_map(take_job).collect();
+    let requeued: Vec<Arc<Stream>> = match catch_unwind(AssertUnwindSafe(|| hash(&mut jobs))) {
+        Ok(()) => jobs.into_iter().filter_map(finish_job).collect(),
         Err(_) => {
             tracing::error!("hashing panicked");
-            jobs.iter().for_each(|job| job.stream.room.close());
+            jobs.iter().for_each(|job| job.stream.capacity.close());
             Vec::new()
         }
     };
-    queue.waiting.lock().push(again);
+    queue.state.lock().push(requeued);
 }
 
 /// The next block of a stream.
-fn take(stream: Arc<Stream>) -> Option<Job> {
+fn take_job(stream: Arc<Stream>) -> Option<Job> {
     let (state, block) = {
         let mut progress = stream.progress.lock();
         (progress.state.take()?, progress.blocks.pop_front()?)
@@ -282,7 +287,7 @@ fn take(stream: Arc<Stream>) -> Option<Job> {
 }
 
 /// Leaves the hash with its stream, which comes back if it has more to do.
-fn put_back(job: Job) -> Option<Arc<Stream>> {
+fn finish_job(job: Job) -> Option<Arc<Stream>> {
     let more = {
         let mut progress = job.stream.progress.lock();
         progress.state = Some(job.state);
@@ -297,7 +302,7 @@ fn put_back(job: Job) -> Option<Arc<Stream>> {
 /// Advances all jobs in step.
 fn hash(jobs: &mut [Job]) {
     let jobs = jobs.iter_mut();
-    Md5::update_together(jobs.map(|job| (&mut job.state, &job.block.pieces[..])));
+    Md5::update_many(jobs.map(|job| (&mut job.state, &job.block.chunks[..])));
 }
 
 #[cfg(test)]
@@ -305,32 +310,32 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn many_streams_side_by_side_hash_as_one_alone() {
+    async fn concurrent_md5_is_correct_on_multi_thread_runtime() {
         hash_many().await;
     }
 
     #[tokio::test]
-    async fn they_do_so_without_threads() {
+    async fn concurrent_md5_is_correct_on_current_thread_runtime() {
         hash_many().await;
     }
 
     async fn hash_many() {
-        let lanes = Md5Lanes::new();
+        let pool = Md5Pool::new();
         let body = |stream: usize| vec![u8::try_from(stream).unwrap(); 1000 + 64 * stream];
         let hashes = futures_util::future::join_all((0..40).map(|number| {
-            let mut stream = lanes.stream();
+            let mut stream = pool.stream();
             async move {
                 for block in body(number).chunks(100) {
-                    let pieces = block.chunks(30).map(Bytes::copy_from_slice).collect();
-                    assert!(stream.update(pieces).await);
+                    let chunks = block.chunks(30).map(Bytes::copy_from_slice).collect();
+                    assert!(stream.update(chunks).await);
                 }
                 stream.finish().await
             }
         }));
         for (number, hash) in hashes.await.into_iter().enumerate() {
-            let mut alone = Md5::new();
-            alone.update(&body(number));
-            assert_eq!(hash, Some(alone.finalize()), "{number}");
+            let mut reference = Md5::new();
+            reference.update(&body(number));
+            assert_eq!(hash, Some(reference.finalize()), "{number}");
         }
     }
 }

@@ -3,34 +3,36 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drive::{Scan, Want};
+use drive::{Scan, VersionSelector};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use quorum::Listing;
-use types::{BucketId, Etag, Head, ObjectKey, Order, Placed, StorageClass, Timestamp};
+use quorum::ListDecision;
+use types::{
+    BucketId, DataLocation, Etag, ObjectKey, RecordHeader, SequenceNumber, StorageClass, Timestamp,
+};
 
-use crate::decide::{Voices, decide};
-use crate::errand::{Draft, Work};
 use crate::error::{Error, WriteError};
-use crate::expect::Expect;
-use crate::gates::Pass;
-use crate::list::Current;
-use crate::place::UploadSpot;
-use crate::properties::Extent;
-use crate::put::{Body, Change, Content, Versioning, Written};
-use crate::rewrite::{extent_of, find_row};
+use crate::key_locks::KeyGuard;
+use crate::list::CurrentView;
+use crate::location::UploadLocation;
+use crate::messages::{KeyOp, StagedVersion};
+use crate::metadata::Extent;
+use crate::preconditions::Preconditions;
+use crate::put::{Body, PutOutput, StagedData, Versioning, WriteParams};
+use crate::recovery::{WaitFor, recover_key};
+use crate::rewrite::{fetch_record, first_extent};
 use crate::scan::SetScan;
 use crate::set::ErasureSet;
 use crate::store::Store;
-use crate::upload::Standing;
+use crate::upload::UploadState;
 
 /// Rows of a page of a scan.
-const SCAN_ROWS: usize = 1_000;
+const SCAN_PAGE_LEN: usize = 1_000;
 /// Rows that are read side by side.
-const ROWS_AT_ONCE: usize = 16;
+const READ_CONCURRENCY: usize = 16;
 
 /// The writing of a part.
-pub struct PutPart {
+pub struct PutPartParams {
     /// Its number.
     pub number: u16,
     /// The announced length.
@@ -63,79 +65,82 @@ impl Store {
         &self,
         bucket: BucketId,
         key: &ObjectKey,
-        upload: Order,
-        put: &PutPart,
+        upload: SequenceNumber,
+        put: &PutPartParams,
         body: &mut B,
     ) -> Result<Part, WriteError<B::Error>> {
-        let (at, set) = self.upload_spot(bucket, key, upload).await?;
-        let spot = at.part(put.number);
-        let (content, mut properties) = set.take_in(&spot, put.size, put.class, body).await?;
-        let checksum = properties.checksums.pop();
-        let extent = properties.extents.first_mut().ok_or(Error::Damaged)?;
+        let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
+        let loc = upload_loc.part(put.number);
+        let (content, mut metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
+        let checksum = metadata.checksums.pop();
+        let extent = metadata.extents.first_mut().ok_or(Error::Damaged)?;
         extent.checksum = checksum;
         let part = Part {
             modified: put.now,
             extent: extent.clone(),
         };
-        let change = Change {
+        let change = WriteParams {
             versioning: Versioning::Off,
-            expect: &Expect::Anything,
+            preconditions: &Preconditions::Unconditional,
             etag: content.etag,
             class: put.class,
             now: put.now,
-            properties: &properties,
+            metadata: &metadata,
         };
-        if let Some(_stay) = self.stay(set, spot.slot) {
-            let done = set.order_part(&at, put.number, &change, &content).await;
-            if set.stands(spot.slot, &done) {
-                return Ok(done.map(|_| part)?);
+        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+            let result = set
+                .commit_part(&upload_loc, put.number, &change, &content)
+                .await;
+            if set.is_final_result(loc.slot, &result) {
+                return Ok(result.map(|_| part)?);
             }
         }
-        let work = Work::Part(Draft::new(&change, &content));
-        self.send(set, &at.upload, work).await?;
+        let op = KeyOp::PutPart(StagedVersion::new(&change, &content));
+        self.dispatch(set, &upload_loc.upload, op).await?;
         Ok(part)
     }
 
     /// The parts of an upload behind a number, at most so many.
-    pub fn parts<'a>(
+    pub fn list_parts<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        upload: Order,
+        upload: SequenceNumber,
         after: u16,
-        parts_max: usize,
+        max_parts: usize,
     ) -> BoxFuture<'a, Result<Vec<Part>, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let at = &UploadSpot::new(bucket, key, location, upload);
-            let found = self.anywhere(&location, |set| async move {
-                let heads = set.part_heads(at, None, after, parts_max).await?;
-                match heads.is_empty() {
+            let upload_loc = &UploadLocation::new(bucket, key, location, upload);
+            let found = self.lookup_across_pools(&location, |set| async move {
+                let headers = set.part_headers(upload_loc, None, after, max_parts).await?;
+                match headers.is_empty() {
                     true => Err(Error::NoSuchUpload),
-                    false => Ok((Arc::clone(set), heads)),
+                    false => Ok((Arc::clone(set), headers)),
                 }
             });
-            let (set, heads) = match found.await {
+            let (set, headers) = match found.await {
                 Err(Error::NoSuchUpload) => return Ok(Vec::new()),
                 found => found?,
             };
-            let read = |(number, head): (u16, Head)| {
-                let (set, spot) = (Arc::clone(&set), at.part(number));
+            let read = |(number, header): (u16, RecordHeader)| {
+                let (set, loc) = (Arc::clone(&set), upload_loc.part(number));
                 async move {
-                    let row = match find_row(&set, &spot.register, spot.slot, &head).await {
+                    let record = match fetch_record(&set, &loc.record_key, loc.slot, &header).await
+                    {
                         // A part with damaged metadata must be uploaded again, like a missing one.
-                        Err(Error::Damaged) if set.listed_current(&spot).await? == Some(head) => {
+                        Err(Error::Damaged) if set.listed_current(&loc).await? == Some(header) => {
                             return Ok(None);
                         }
-                        row => row?,
+                        record => record?,
                     };
                     Ok(Some(Part {
-                        modified: head.modified,
-                        extent: extent_of(&row)?,
+                        modified: header.modified,
+                        extent: first_extent(&record)?,
                     }))
                 }
             };
-            let parts = stream::iter(heads).map(read).buffered(ROWS_AT_ONCE);
+            let parts = stream::iter(headers).map(read).buffered(READ_CONCURRENCY);
             let parts: Vec<Result<Option<Part>, Error>> = parts.collect().await;
             parts.into_iter().filter_map(Result::transpose).collect()
         })
@@ -146,14 +151,14 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        upload: Order,
+        upload: SequenceNumber,
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let at = &UploadSpot::new(bucket, key, location, upload);
-            let found = self.anywhere(&location, |set| async move {
-                let heads = set.part_heads(at, None, 0, usize::MAX).await?;
-                let sizes = heads.iter().map(|(_, head)| head.size);
+            let upload_loc = &UploadLocation::new(bucket, key, location, upload);
+            let found = self.lookup_across_pools(&location, |set| async move {
+                let headers = set.part_headers(upload_loc, None, 0, usize::MAX).await?;
+                let sizes = headers.iter().map(|(_, header)| header.size);
                 sizes.reduce(u64::saturating_add).ok_or(Error::NoSuchUpload)
             });
             match found.await {
@@ -166,50 +171,68 @@ impl Store {
 
 impl ErasureSet {
     /// Orders a part of an upload that is open.
-    pub(crate) fn order_part<'a>(
+    pub(crate) fn commit_part<'a>(
         self: &'a Arc<Self>,
-        at: &'a UploadSpot,
+        upload_loc: &'a UploadLocation,
         number: u16,
-        change: &'a Change<'_>,
-        content: &'a Content,
-    ) -> BoxFuture<'a, Result<Written, Error>> {
+        change: &'a WriteParams<'_>,
+        content: &'a StagedData,
+    ) -> BoxFuture<'a, Result<PutOutput, Error>> {
         Box::pin(async move {
-            let pass = self.holder.enter(&at.upload.register).await?;
+            let guard = self.leaseholder.lock(&upload_loc.upload.record_key).await?;
             // A completion that was cut off may list the files that this part replaces: it is finished now, or never.
-            let Standing::Open(touched) = self.standing_with(at, &pass, Voices::All).await? else {
+            let UploadState::Open(resolved) = self
+                .upload_state_with(upload_loc, &guard, WaitFor::All)
+                .await?
+            else {
                 return Err(Error::NoSuchUpload);
             };
-            self.order_by(&at.part(number), pass, touched.lease, change, content)
-                .await
+            self.commit_version_locked(
+                &upload_loc.part(number),
+                guard,
+                resolved.lease,
+                change,
+                content,
+            )
+            .await
         })
     }
 
     /// Where the bytes of these parts are now, for a version that is to list them in this turn. Any commit of a part may
     /// have coded it anew, and then its first files are gone. Fails if a part is missing, or has other bytes by now.
-    pub(crate) async fn extents_now(
+    pub(crate) async fn current_extents(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: &Pass,
-        named: impl Iterator<Item = &Extent>,
+        upload_loc: &UploadLocation,
+        guard: &KeyGuard,
+        requested: impl Iterator<Item = &Extent>,
     ) -> Result<Vec<Extent>, Error> {
-        let heads = self.part_heads(at, Some(pass), 0, usize::MAX).await?;
-        let heads: HashMap<u16, Head> = heads.into_iter().collect();
+        let headers = self
+            .part_headers(upload_loc, Some(guard), 0, usize::MAX)
+            .await?;
+        let headers: HashMap<u16, RecordHeader> = headers.into_iter().collect();
         let mut extents = Vec::new();
-        for named in named {
-            let (spot, invalid) = (at.part(named.number), Error::InvalidPart(named.number));
-            let head = heads.get(&named.number).ok_or(invalid.clone())?;
-            let extent = match head.data == named.data {
-                true => named.clone(),
-                false => extent_of(&*find_row(self, &spot.register, spot.slot, head).await?)?,
+        for requested in requested {
+            let (loc, invalid) = (
+                upload_loc.part(requested.number),
+                Error::InvalidPart(requested.number),
+            );
+            let header = headers.get(&requested.number).ok_or(invalid.clone())?;
+            let extent = match header.data_id == requested.data {
+                true => requested.clone(),
+                false => {
+                    first_extent(&*fetch_record(self, &loc.record_key, loc.slot, header).await?)?
+                }
             };
-            let bytes = |it: &Extent| (it.size, it.crc, it.md5, it.checksum.clone());
-            if bytes(&extent) != bytes(named) {
+            let fingerprint = |it: &Extent| (it.size, it.crc, it.md5, it.checksum.clone());
+            if fingerprint(&extent) != fingerprint(requested) {
                 return Err(invalid);
             }
-            if self.unhealed.is_unrepaired(&spot.register) && extent.placed == Placed::File {
+            if self.unhealed.is_unrepaired(&loc.record_key)
+                && extent.data_location == DataLocation::File
+            {
                 match self
-                    .shards(&spot.register, spot.slot, &extent)
-                    .suffice()
+                    .extent_reader(&loc.record_key, loc.slot, &extent)
+                    .check_readable()
                     .await
                 {
                     Err(Error::Damaged) => return Err(invalid),
@@ -223,42 +246,50 @@ impl ErasureSet {
 
     /// The heads of the parts behind a number, by number. Who has the upload's turn must show it: a part in doubt is decided
     /// in that turn.
-    async fn part_heads(
+    async fn part_headers(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: Option<&Pass>,
+        upload_loc: &UploadLocation,
+        guard: Option<&KeyGuard>,
         after: u16,
-        parts_max: usize,
-    ) -> Result<Vec<(u16, Head)>, Error> {
-        let prefix = at.parts();
+        max_parts: usize,
+    ) -> Result<Vec<(u16, RecordHeader)>, Error> {
+        let prefix = upload_loc.parts_prefix();
         let from = after.saturating_add(1).to_be_bytes();
         let scan = Scan {
             start: [prefix.as_slice(), &from].concat(),
             prefix,
             delimiter: None,
-            want: Want::Latest,
-            rows_max: parts_max.min(SCAN_ROWS),
+            selector: VersionSelector::Latest,
+            max_records: max_parts.min(SCAN_PAGE_LEN),
         };
-        let mut scan = SetScan::begin(self, scan).await?;
-        let mut heads = Vec::new();
-        while heads.len() < parts_max
-            && let Some(entry) = scan.next::<Current>().await?
+        let mut scan = SetScan::start(self, scan).await?;
+        let mut headers = Vec::new();
+        while headers.len() < max_parts
+            && let Some(entry) = scan.next::<CurrentView>().await?
         {
-            let number = entry.register.last_chunk().ok_or(Error::Damaged)?;
+            let number = entry.record_key.last_chunk().ok_or(Error::Damaged)?;
             let number = u16::from_be_bytes(*number);
-            let head = match (entry.listing, pass) {
-                (Listing::Show(head), _) => Some(head),
-                (Listing::Hide, _) => None,
-                (Listing::Ask, Some(pass)) => {
-                    let part = at.part(number);
-                    let decided =
-                        decide(self, pass, &part.register, part.slot, Want::Latest).await?;
-                    decided.history.current().map(|current| current.head)
+            let header = match (entry.listing, guard) {
+                (ListDecision::Include(header), _) => Some(header),
+                (ListDecision::Omit, _) => None,
+                (ListDecision::Undecided, Some(guard)) => {
+                    let part = upload_loc.part(number);
+                    let recovered = recover_key(
+                        self,
+                        guard,
+                        &part.record_key,
+                        part.slot,
+                        VersionSelector::Latest,
+                    )
+                    .await?;
+                    recovered.history.current().map(|current| current.header)
                 }
-                (Listing::Ask, None) => self.listed_current(&at.part(number)).await?,
+                (ListDecision::Undecided, None) => {
+                    self.listed_current(&upload_loc.part(number)).await?
+                }
             };
-            heads.extend(head.map(|head| (number, head)));
+            headers.extend(header.map(|header| (number, header)));
         }
-        Ok(heads)
+        Ok(headers)
     }
 }

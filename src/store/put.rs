@@ -7,36 +7,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Register, Row, Space, Stage, Want};
+use crypto::Salt;
+use drive::{KeySpace, Record, RecordKey, ShardStager, VersionSelector};
 use erasure::{Layout, ShardKey};
 use futures_util::future::BoxFuture;
-use quorum::{Places, Rule, left_out};
-use seal::Salt;
+use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::{Instant, timeout_at};
 use types::{
-    DataId, Etag, Geometry, Head, Kind, Order, Placed, StorageClass, Timestamp, VersionId, WriteSet,
+    DataId, DataLocation, Etag, Geometry, RecordHeader, RecordKind, SequenceNumber, StorageClass,
+    Timestamp, VersionId, WriteSet,
 };
 
-use crate::block::{Block, Plan, SealedBlock};
+use crate::block::{Block, BlockLayout, EncodedBlock};
 use crate::buffers::Buffer;
-use crate::commit::Parcel;
-use crate::data_ids::DataIds;
-use crate::decide::{Voices, decide_presuming};
+use crate::commit::CommitPayload;
+use crate::data_ids::DataIdGenerator;
 use crate::digest::{Digests, md5_of};
 use crate::error::{Cause, Error, WriteError};
-use crate::expect::Expect;
-use crate::gates::Pass;
-use crate::holder::{GONE, Lease};
-use crate::laggards::Patience;
-use crate::place::Spot;
-use crate::properties::{Checksum, Extent, Properties};
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::{LEASE_LOST, Lease};
+use crate::location::KeyLocation;
+use crate::metadata::{Checksum, Extent, ObjectMetadata};
+use crate::preconditions::Preconditions;
+use crate::recovery::{WaitFor, recover_key_presuming};
 use crate::set::ErasureSet;
+use crate::stragglers::WaitBudget;
 
 /// Objects up to this many bytes ride in the commit itself.
 pub const INLINE_MAX: u64 = 128 << 10;
 /// A client that takes longer to send a block has no buffer of the pool meanwhile, if others need it:
 /// some dozen slow uploads would keep everybody from writing.
-const LOAN_MAX: Duration = Duration::from_secs(1);
+const SLOW_BLOCK_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The bytes of one write, and what becomes of them.
 pub trait Body: Send {
@@ -52,7 +53,7 @@ pub trait Body: Send {
     }
 
     /// What the entity tag is to be the MD5 of, if that is not what [`next`](Self::next) gives: all since it was asked last.
-    fn summed(&mut self) -> Option<Vec<Bytes>> {
+    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
         None
     }
 
@@ -63,13 +64,13 @@ pub trait Body: Send {
 
     /// When the last byte came, once it has, if that is later than the write began. A version is dated by it: else a slow one
     /// would look older than those that it replaces.
-    fn ended(&self) -> Option<Timestamp> {
+    fn finished_at(&self) -> Option<Timestamp> {
         None
     }
 
     /// Called after the last byte: checks what was announced (digests, signatures, trailers) and
     /// says what the version keeps. Extents are filled in by the store.
-    fn finish(&mut self, md5: [u8; 16]) -> Result<Properties, Self::Error>;
+    fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, Self::Error>;
 }
 
 /// All of it at hand, and nothing announced.
@@ -81,8 +82,8 @@ impl Body for Bytes {
         Ok(Some(rest).filter(|rest| !rest.is_empty()))
     }
 
-    fn finish(&mut self, _: [u8; 16]) -> Result<Properties, Infallible> {
-        Ok(Properties::default())
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        Ok(ObjectMetadata::default())
     }
 }
 
@@ -98,11 +99,11 @@ pub enum Versioning {
 }
 
 /// A write.
-pub struct Put {
+pub struct PutParams {
     /// The bucket's versioning.
     pub versioning: Versioning,
     /// What must hold of the current version.
-    pub expect: Expect,
+    pub preconditions: Preconditions,
     /// The announced length.
     pub size: u64,
     /// The storage class.
@@ -113,105 +114,103 @@ pub struct Put {
 
 /// What a write made.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Written {
+pub struct PutOutput {
     /// The version.
     pub version: VersionId,
     /// Its entity tag.
     pub etag: Etag,
     /// Its order.
-    pub order: Order,
+    pub seq: SequenceNumber,
     /// Its checksums.
     pub checksums: Vec<Checksum>,
 }
 
 /// Bytes that are safe on drives, or in hand, and not yet visible.
-pub(crate) struct Content {
-    pub(crate) placed: Placed,
+pub(crate) struct StagedData {
+    pub(crate) data_location: DataLocation,
     pub(crate) etag: Etag,
     /// The frames of an inline object, by shard.
-    pub(crate) frames: Option<SealedBlock>,
+    pub(crate) frames: Option<EncodedBlock>,
     /// Which places have the shard file.
-    pub(crate) ready: Places,
+    pub(crate) ready: DriveMask,
 }
 
 impl ErasureSet {
     /// Takes in a body: encodes it, and stages its shards unless they ride along.
-    pub(crate) async fn take_in<B: Body>(
+    pub(crate) async fn stage_body<B: Body>(
         self: &Arc<Self>,
-        spot: &Spot,
+        loc: &KeyLocation,
         size: u64,
         class: StorageClass,
         body: &mut B,
-    ) -> Result<(Content, Properties), WriteError<B::Error>> {
-        self.hear_of_drives(class).await;
+    ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
+        self.wait_for_writable_drives(class).await;
         let geometry = self.geometry(class);
-        let is_small = size == 0 || size <= INLINE_MAX && spot.part == 0;
+        let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
         let data = match (is_small, body.salt()) {
             // As random as an id, and no secret: each draw is a call of the kernel.
             (true, Some(salt)) => DataId::from_bytes(salt),
-            (true, None) => DataIds::inline()?,
-            (false, _) => self.data_ids.in_file()?,
+            (true, None) => DataIdGenerator::next_inline()?,
+            (false, _) => self.data_ids.next_file()?,
         };
         let mut extent = Extent {
-            number: spot.part,
+            number: loc.part,
             size,
             data,
             geometry,
-            rotation: spot.rotation(geometry),
-            placed: Placed::Nowhere,
+            rotation: loc.rotation(geometry),
+            data_location: DataLocation::None,
             crc: 0,
             md5: [0; 16],
             checksum: None,
             salt: body.salt(),
         };
-        let key = ShardKey::new(self.deployment, data, u32::from(spot.part));
+        let key = ShardKey::new(self.deployment, data, u32::from(loc.part));
         let (frames, ready) = if size == 0 {
             expect_end(body, 0, 0).await?;
             extent.md5 = md5_of(&[]);
-            (None, Places::all(self.len()))
+            (None, DriveMask::all(self.len()))
         } else if is_small {
-            extent.placed = Placed::Inline;
-            let (sealed, md5, crc) = self.take_in_small(geometry, &key, size, body).await?;
+            extent.data_location = DataLocation::Inline;
+            let (encoded, md5, crc) = self.encode_inline(geometry, &key, size, body).await?;
             (extent.md5, extent.crc) = (md5, crc);
-            (Some(sealed), Places::all(self.len()))
+            (Some(encoded), DriveMask::all(self.len()))
         } else {
-            extent.placed = Placed::File;
-            let (ready, md5, crc) = self
-                .take_in_large(spot, (&extent, class), &key, body)
-                .await?;
+            extent.data_location = DataLocation::File;
+            let (ready, md5, crc) = self.stage_files(loc, (&extent, class), &key, body).await?;
             (extent.md5, extent.crc) = (md5, crc);
             (None, ready)
         };
-        let mut properties = body.finish(extent.md5).map_err(WriteError::Body)?;
+        let mut metadata = body.finish(extent.md5).map_err(WriteError::Body)?;
         let etag = body.etag(extent.md5);
-        extent.md5 = etag.sum();
-        let content = Content {
-            placed: extent.placed,
+        extent.md5 = etag.digest();
+        let content = StagedData {
+            data_location: extent.data_location,
             etag,
             frames,
             ready,
         };
-        properties.extents.clear();
+        metadata.extents.clear();
         // An empty part is a part all the same.
-        properties
+        metadata
             .extents
-            .extend((size > 0 || spot.part > 0).then_some(extent));
-        Ok((content, properties))
+            .extend((size > 0 || loc.part > 0).then_some(extent));
+        Ok((content, metadata))
     }
 
-    async fn take_in_small<B: Body>(
+    async fn encode_inline<B: Body>(
         &self,
         geometry: Geometry,
         key: &ShardKey,
         size: u64,
         body: &mut B,
-    ) -> Result<(SealedBlock, [u8; 16], u64), WriteError<B::Error>> {
+    ) -> Result<(EncodedBlock, [u8; 16], u64), WriteError<B::Error>> {
         let len = usize::try_from(size).map_err(|_| Error::BodyLength { got: 0, want: size })?;
-        let plan = Plan::dense(geometry, len);
-        let mut block = Block::new(Buffer::small(plan.buffer_len()), plan);
-        let mut left_over = Bytes::new();
-        fill(&mut block, body, &mut left_over, size).await?;
-        if !left_over.is_empty() {
+        let block_layout = BlockLayout::dense(geometry, len);
+        let mut block = Block::new(Buffer::unpooled(block_layout.buffer_len()), block_layout);
+        let mut remainder = Bytes::new();
+        fill_block(&mut block, body, &mut remainder, size).await?;
+        if !remainder.is_empty() {
             return Err(Error::BodyLength {
                 got: size + 1,
                 want: size,
@@ -219,46 +218,46 @@ impl ErasureSet {
             .into());
         }
         expect_end(body, size, size).await?;
-        let sealed = block.seal(&self.codec(geometry), key, 0);
-        let pieces: Vec<Bytes> = sealed.data().collect();
-        let (md5, crc) = Digests::small(&pieces, body.summed().as_deref());
-        Ok((sealed, md5, crc))
+        let encoded = block.encode(&self.codec(geometry), key, 0);
+        let chunks: Vec<Bytes> = encoded.data().collect();
+        let (md5, crc) = Digests::compute(&chunks, body.take_md5_input().as_deref());
+        Ok((encoded, md5, crc))
     }
 
-    async fn take_in_large<B: Body>(
+    async fn stage_files<B: Body>(
         self: &Arc<Self>,
-        spot: &Spot,
+        loc: &KeyLocation,
         (extent, class): (&Extent, StorageClass),
         key: &ShardKey,
         body: &mut B,
-    ) -> Result<(Places, [u8; 16], u64), WriteError<B::Error>> {
+    ) -> Result<(DriveMask, [u8; 16], u64), WriteError<B::Error>> {
         let geometry = extent.geometry;
         let layout = Layout::new(geometry, extent.size);
         let codec = self.codec(geometry);
-        let mut stages = Stages::open(self, spot, extent, class).await?;
+        let mut writers = ShardWriters::open(self, loc, extent, class).await?;
         let mut digests = Digests::new(&self.md5);
-        let mut left_over = Bytes::new();
+        let mut remainder = Bytes::new();
         let mut slow = false;
         for stripe in 0..layout.stripes() {
             let (len, offset) = (layout.block_len(stripe), layout.frame_offset(stripe));
-            let plan = Plan::aligned(geometry, len, offset);
+            let block_layout = BlockLayout::aligned(geometry, len, offset);
             let buffer = match slow {
-                true => Buffer::small(plan.buffer_len()),
-                false => self.buffers.take(plan.buffer_len()).await?,
+                true => Buffer::unpooled(block_layout.buffer_len()),
+                false => self.buffers.acquire(block_layout.buffer_len()).await?,
             };
-            let begun = Instant::now();
-            let mut block = Block::new(buffer, plan);
-            fill(&mut block, body, &mut left_over, extent.size).await?;
-            slow = begun.elapsed() >= LOAN_MAX;
+            let started = Instant::now();
+            let mut block = Block::new(buffer, block_layout);
+            fill_block(&mut block, body, &mut remainder, extent.size).await?;
+            slow = started.elapsed() >= SLOW_BLOCK_THRESHOLD;
             // Here and now: the block is in this core's cache, and handing it to another thread
             // costs more than coding it.
-            let sealed = block.seal(&codec, key, stripe);
+            let encoded = block.encode(&codec, key, stripe);
             digests
-                .update(sealed.data().collect(), body.summed())
+                .update(encoded.data().collect(), body.take_md5_input())
                 .await?;
-            stages.append(sealed).await?;
+            writers.append(encoded).await?;
         }
-        if !left_over.is_empty() {
+        if !remainder.is_empty() {
             let got = extent.size + 1;
             return Err(Error::BodyLength {
                 got,
@@ -267,129 +266,143 @@ impl ErasureSet {
             .into());
         }
         expect_end(body, extent.size, extent.size).await?;
-        let (ready, digests) = tokio::join!(stages.finish(), digests.finish());
+        let (ready, digests) = tokio::join!(writers.finish(), digests.finish());
         let (md5, crc) = digests?;
         let ready = ready?;
         if ready.len() < self.shard_quorum(geometry, class) {
-            self.exclude(Places::all(self.len()).without(ready), class);
+            self.exclude(DriveMask::all(self.len()).without(ready), class);
         }
         Ok((ready, md5, crc))
     }
 
     /// Orders a row and commits it: the only way in which a client's change becomes visible.
-    pub(crate) fn order<'a>(
+    pub(crate) fn commit_version<'a>(
         self: &'a Arc<Self>,
-        spot: &'a Spot,
-        change: &'a Change<'_>,
-        content: &'a Content,
-    ) -> BoxFuture<'a, Result<Written, Error>> {
+        loc: &'a KeyLocation,
+        change: &'a WriteParams<'_>,
+        content: &'a StagedData,
+    ) -> BoxFuture<'a, Result<PutOutput, Error>> {
         Box::pin(async move {
-            let pass = self.holder.enter(&spot.register).await?;
-            let lease = self.holder.lease(spot.slot)?;
-            self.order_by(spot, pass, lease, change, content).await
+            let guard = self.leaseholder.lock(&loc.record_key).await?;
+            let lease = self.leaseholder.lease(loc.slot)?;
+            self.commit_version_locked(loc, guard, lease, change, content)
+                .await
         })
     }
 
     /// The same for whoever has the right to change the register, by this lease and no other.
-    pub(crate) async fn order_by(
+    pub(crate) async fn commit_version_locked(
         self: &Arc<Self>,
-        spot: &Spot,
-        pass: Pass,
+        loc: &KeyLocation,
+        guard: KeyGuard,
         lease: Lease,
-        change: &Change<'_>,
-        content: &Content,
-    ) -> Result<Written, Error> {
-        let refitted = self.refit(spot, change, content).await?;
-        let (mut change, content) = match &refitted {
-            Some((content, properties)) => {
-                let change = Change {
-                    properties,
+        change: &WriteParams<'_>,
+        content: &StagedData,
+    ) -> Result<PutOutput, Error> {
+        let reencoded = self.reencode_inline_if_needed(loc, change, content).await?;
+        let (mut change, content) = match &reencoded {
+            Some((content, metadata)) => {
+                let change = WriteParams {
+                    metadata,
                     ..*change
                 };
                 (change, content)
             }
             None => (*change, content),
         };
-        let register = &spot.register;
-        if register.space() == Space::Objects {
-            change.versioning = self.versioning(spot, lease, change.versioning)?;
+        let record_key = &loc.record_key;
+        if record_key.space() == KeySpace::Objects {
+            change.versioning = self.effective_versioning(loc, lease, change.versioning)?;
         }
-        let blind =
-            change.versioning == Versioning::Off && matches!(change.expect, Expect::Anything);
-        let mut prev = Order::ZERO;
-        if !blind {
-            let want = if change.versioning == Versioning::Off {
-                Want::Null
+        let skip_read = change.versioning == Versioning::Off
+            && matches!(change.preconditions, Preconditions::Unconditional);
+        let mut prev = SequenceNumber::ZERO;
+        if !skip_read {
+            let selector = if change.versioning == Versioning::Off {
+                VersionSelector::Null
             } else {
-                Want::Latest
+                VersionSelector::Latest
             };
-            let decided =
-                decide_presuming(self, &pass, register, spot.slot, want, Voices::Quorum).await?;
-            if decided.lease != lease {
-                return Err(GONE);
+            let recovered = recover_key_presuming(
+                self,
+                &guard,
+                record_key,
+                loc.slot,
+                selector,
+                WaitFor::Quorum,
+            )
+            .await?;
+            if recovered.lease != lease {
+                return Err(LEASE_LOST);
             }
-            decided.check(change.expect)?;
-            prev = decided.history.prev().unwrap_or(Order::ZERO);
+            recovered.check_preconditions(change.preconditions)?;
+            prev = recovered.history.prev().unwrap_or(SequenceNumber::ZERO);
         }
-        let head = self.head(spot, &change, content.placed, prev);
-        let row = Arc::new(Row {
-            head,
-            files: change.properties.files().collect(),
-            tail: change.properties.encode(),
+        let header = self.new_header(loc, &change, content.data_location, prev);
+        let record = Arc::new(Record {
+            header,
+            files: change.metadata.files().collect(),
+            metadata: change.metadata.encode(),
         });
-        let parcel = Parcel {
-            register: Arc::clone(register),
-            row,
-            inline: self.inline_by_place(&head, content.frames.as_ref()),
+        let payload = CommitPayload {
+            record_key: Arc::clone(record_key),
+            record,
+            inline: self.frames_by_drive(&header, content.frames.as_ref()),
             ready: content.ready,
         };
-        let lease = match left_out(Rule::OneLease) {
-            true => self.holder.lease(spot.slot)?,
+        let lease = match is_rule_disabled(ProtocolRule::DecideAndCommitInOneLease) {
+            true => self.leaseholder.lease(loc.slot)?,
             false => lease,
         };
-        let head = self.commit(pass, lease, parcel).await?;
-        Ok(Written {
-            version: head.version,
-            etag: head.etag,
-            order: head.order,
-            checksums: change.properties.checksums.clone(),
+        let header = self.commit(guard, lease, payload).await?;
+        Ok(PutOutput {
+            version: header.version,
+            etag: header.etag,
+            seq: header.seq,
+            checksums: change.metadata.checksums.clone(),
         })
     }
 
     /// The head of a new version, before it is ordered.
-    fn head(&self, spot: &Spot, change: &Change<'_>, placed: Placed, prev: Order) -> Head {
-        let extents = &change.properties.extents;
+    fn new_header(
+        &self,
+        loc: &KeyLocation,
+        change: &WriteParams<'_>,
+        data_location: DataLocation,
+        prev: SequenceNumber,
+    ) -> RecordHeader {
+        let extents = &change.metadata.extents;
         let extent = extents.first();
         let geometry = extent.map_or(self.standard, |extent| extent.geometry);
-        Head {
-            kind: Kind::Object,
+        RecordHeader {
+            kind: RecordKind::Object,
             version: match change.versioning {
-                Versioning::Enabled => VersionId::Born(Order::ZERO),
+                Versioning::Enabled => VersionId::Versioned(SequenceNumber::ZERO),
                 Versioning::Off | Versioning::Suspended => VersionId::Null,
             },
-            born: Order::ZERO,
-            order: Order::ZERO,
+            created_seq: SequenceNumber::ZERO,
+            seq: SequenceNumber::ZERO,
             prev,
             size: extents.iter().map(Extent::plain_size).sum(),
             modified: change.now,
             etag: change.etag,
             geometry,
-            rotation: spot.rotation(geometry),
+            rotation: loc.rotation(geometry),
             class: change.class,
-            placed,
-            data: extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
+            location: data_location,
+            data_id: extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
             write_set: WriteSet::Any,
         }
     }
 
     /// The frame for each place of the set.
-    pub(crate) fn inline_by_place(
+    pub(crate) fn frames_by_drive(
         &self,
-        head: &Head,
-        frames: Option<&SealedBlock>,
+        header: &RecordHeader,
+        frames: Option<&EncodedBlock>,
     ) -> Vec<Option<Bytes>> {
-        let frame = |place: usize| {
-            let shard = placement::shard_on(u16::from(head.rotation), place, self.len());
+        let frame = |drive_index: usize| {
+            let shard = placement::shard_on(u16::from(header.rotation), drive_index, self.len());
             frames.map(|frames| frames.frame(shard))
         };
         (0..self.len()).map(frame).collect()
@@ -398,54 +411,54 @@ impl ErasureSet {
 
 /// What a write changes besides the bytes.
 #[derive(Clone, Copy)]
-pub(crate) struct Change<'a> {
+pub(crate) struct WriteParams<'a> {
     pub(crate) versioning: Versioning,
-    pub(crate) expect: &'a Expect,
+    pub(crate) preconditions: &'a Preconditions,
     pub(crate) etag: Etag,
     pub(crate) class: StorageClass,
     pub(crate) now: Timestamp,
-    pub(crate) properties: &'a Properties,
+    pub(crate) metadata: &'a ObjectMetadata,
 }
 
 /// Fills a block from a body. `left_over` keeps what a piece had beyond the block.
-async fn fill<B: Body>(
+async fn fill_block<B: Body>(
     block: &mut Block,
     body: &mut B,
-    left_over: &mut Bytes,
+    remainder: &mut Bytes,
     size: u64,
 ) -> Result<(), WriteError<B::Error>> {
     let mut got = 0;
-    let mut due = Instant::now() + LOAN_MAX;
+    let mut deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
     loop {
-        let before = left_over.len();
-        block.fill(left_over);
-        got += u64::try_from(before - left_over.len()).unwrap_or(u64::MAX);
+        let before = remainder.len();
+        block.fill(remainder);
+        got += u64::try_from(before - remainder.len()).unwrap_or(u64::MAX);
         if block.is_full() {
             return Ok(());
         }
-        match wait(block, body, &mut due)
+        match next_chunk(block, body, &mut deadline)
             .await
             .map_err(WriteError::Body)?
         {
-            Some(bytes) => *left_over = bytes,
+            Some(bytes) => *remainder = bytes,
             None => return Err(Error::BodyLength { got, want: size }.into()),
         }
     }
 }
 
 /// The next piece of a body. If it is not there when the block is `due`, nobody waits for its buffer.
-async fn wait<B: Body>(
+async fn next_chunk<B: Body>(
     block: &mut Block,
     body: &mut B,
-    due: &mut Instant,
+    deadline: &mut Instant,
 ) -> Result<Option<Bytes>, B::Error> {
     let mut next = pin!(body.next());
     loop {
-        match timeout_at(*due, next.as_mut()).await {
-            Ok(piece) => return piece,
-            Err(_) => block.make_way(),
+        match timeout_at(*deadline, next.as_mut()).await {
+            Ok(chunk) => return chunk,
+            Err(_) => block.release_buffer_if_contended(),
         }
-        *due = Instant::now() + LOAN_MAX;
+        *deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
     }
 }
 
@@ -463,107 +476,112 @@ async fn expect_end<B: Body>(
 }
 
 /// The shard files of one extent, being written on every place that can.
-struct Stages {
-    stages: Vec<Option<Box<dyn Stage>>>,
+struct ShardWriters {
+    writers: Vec<Option<Box<dyn ShardStager>>>,
     shards: Vec<usize>,
     needed: usize,
     set: Arc<ErasureSet>,
-    patience: Patience,
+    budget: WaitBudget,
     /// Whether a drive turned out full. Its status tells so a moment later.
     full: AtomicBool,
 }
 
-impl Stages {
+impl ShardWriters {
     async fn open(
         set: &Arc<ErasureSet>,
-        spot: &Spot,
+        loc: &KeyLocation,
         extent: &Extent,
         class: StorageClass,
     ) -> Result<Self, Error> {
-        let register: Arc<Register> = Arc::clone(&spot.register);
+        let record_key: Arc<RecordKey> = Arc::clone(&loc.record_key);
         let needed = extent.geometry.write_quorum();
-        let mut opened: Vec<Option<Box<dyn Stage>>> = set.drives.iter().map(|_| None).collect();
-        let mut patience = Patience::new().with_quorum(set.shard_quorum(extent.geometry, class));
-        let begun = |drive: &Arc<dyn drive::Drive>| drive.stage(extent.data, Arc::clone(&register));
-        let begun = set.drives.iter().map(begun);
-        let works = begun.zip(&mut opened).map(|(begun, opened)| async move {
-            *opened = begun.await.ok();
-            opened.is_some()
-        });
-        patience.wait(&set.laggards, works, needed).await;
-        let shard = |place| placement::shard_on(u16::from(extent.rotation), place, set.len());
-        let stages = Self {
-            stages: opened,
+        let mut opened: Vec<Option<Box<dyn ShardStager>>> =
+            set.drives.iter().map(|_| None).collect();
+        let mut budget = WaitBudget::new().with_quorum(set.shard_quorum(extent.geometry, class));
+        let opening =
+            |drive: &Arc<dyn drive::Drive>| drive.stage(extent.data, Arc::clone(&record_key));
+        let opening = set.drives.iter().map(opening);
+        let ops = opening
+            .zip(&mut opened)
+            .map(|(opening, opened)| async move {
+                *opened = opening.await.ok();
+                opened.is_some()
+            });
+        budget.wait(&set.stragglers, ops, needed).await;
+        let shard =
+            |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
+        let writers = Self {
+            writers: opened,
             shards: (0..set.len()).map(shard).collect(),
             needed,
             set: Arc::clone(set),
-            patience,
+            budget,
             full: AtomicBool::new(false),
         };
-        if stages.living() < stages.needed {
-            Err(set.refusal(Kind::Object))
+        if writers.active_count() < writers.needed {
+            Err(set.write_error(RecordKind::Object))
         } else {
-            Ok(stages)
+            Ok(writers)
         }
     }
 
-    fn living(&self) -> usize {
-        self.stages.iter().flatten().count()
+    fn active_count(&self) -> usize {
+        self.writers.iter().flatten().count()
     }
 
     /// Appends a stripe's frames. A drive that fails, or keeps the others waiting, is cut; the
     /// rest must suffice.
-    async fn append(&mut self, sealed: SealedBlock) -> Result<(), Error> {
-        let frames = self.shards.iter().map(|shard| sealed.frame(*shard));
-        let works = self.stages.iter_mut().zip(frames);
+    async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
+        let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
+        let ops = self.writers.iter_mut().zip(frames);
         let full = &self.full;
-        let works = works.map(|(stage, frame)| append(stage, frame, full));
-        let (laggards, needed) = (&self.set.laggards, self.needed);
-        let done = self.patience.wait(laggards, works, needed).await;
-        for (place, stage) in self.stages.iter_mut().enumerate() {
-            if !done.contains(place) {
+        let ops = ops.map(|(stage, frame)| append(stage, frame, full));
+        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let succeeded = self.budget.wait(stragglers, ops, needed).await;
+        for (drive_index, stage) in self.writers.iter_mut().enumerate() {
+            if !succeeded.contains(drive_index) {
                 *stage = None;
             }
         }
-        self.enough()
+        self.check_quorum()
     }
 
-    fn enough(&self) -> Result<(), Error> {
-        if self.living() < self.needed {
-            return Err(refusal(&self.full));
+    fn check_quorum(&self) -> Result<(), Error> {
+        if self.active_count() < self.needed {
+            return Err(staging_error(&self.full));
         }
         Ok(())
     }
 
     /// Syncs all files. Says which places have theirs.
-    async fn finish(mut self) -> Result<Places, Error> {
+    async fn finish(mut self) -> Result<DriveMask, Error> {
         let full = &self.full;
-        let finish = |stage: Option<Box<dyn Stage>>| async move {
+        let finish = |stage: Option<Box<dyn ShardStager>>| async move {
             match stage {
-                Some(stage) => done(stage.finish().await, full),
+                Some(stage) => check_result(stage.finish().await, full),
                 None => false,
             }
         };
-        let works = std::mem::take(&mut self.stages).into_iter().map(finish);
-        let (laggards, needed) = (&self.set.laggards, self.needed);
-        let ready = self.patience.wait(laggards, works, needed).await;
+        let ops = std::mem::take(&mut self.writers).into_iter().map(finish);
+        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let ready = self.budget.wait(stragglers, ops, needed).await;
         if ready.len() < self.needed {
-            return Err(refusal(full));
+            return Err(staging_error(full));
         }
         Ok(ready)
     }
 }
 
 /// Appends to one drive's file, unless that was cut out of the upload.
-async fn append(stage: &mut Option<Box<dyn Stage>>, frame: Bytes, full: &AtomicBool) -> bool {
+async fn append(stage: &mut Option<Box<dyn ShardStager>>, frame: Bytes, full: &AtomicBool) -> bool {
     match stage {
-        Some(writer) => done(writer.append(frame).await, full),
+        Some(writer) => check_result(writer.append(frame).await, full),
         None => false,
     }
 }
 
 /// Whether a drive did its part; else it is cut.
-fn done<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
+fn check_result<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
     if let Err(error) = &result {
         tracing::warn!(%error, "a drive is cut out of an upload");
         full.fetch_or(*error == drive::Error::Full, Ordering::Relaxed);
@@ -572,7 +590,7 @@ fn done<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
 }
 
 /// Why too few drives took the bytes.
-fn refusal(full: &AtomicBool) -> Error {
+fn staging_error(full: &AtomicBool) -> Error {
     match full.load(Ordering::Relaxed) {
         true => Error::Full,
         false => Error::Unavailable(Cause::StagingQuorum),

@@ -5,91 +5,99 @@ mod lost;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use drive::{Register, Space, Want};
+use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
-use quorum::Places;
+use quorum::DriveMask;
 use tokio::time::{Instant, sleep};
-use types::{ByteRange, Epoch, Etag, Head, Order, Placed, Slot, VersionId};
+use types::{ByteRange, DataLocation, Epoch, Etag, RecordHeader, SequenceNumber, Slot, VersionId};
 
 use self::lost::LostCopy;
-use crate::commit::Parcel;
-use crate::decide::decide;
+use crate::admission::raise_fences;
+use crate::commit::CommitPayload;
 use crate::error::Error;
-use crate::expect::Expect;
-use crate::gates::Pass;
-use crate::get::Found;
-use crate::heal::Depth;
-use crate::holder::{Lease, NOT_MINE};
-use crate::inline::Whose;
-use crate::moving::{Crossing, Side, newest_upload};
-use crate::place::{UploadSpot, home};
-use crate::properties::Properties;
-use crate::put::{Change, Versioning};
-use crate::reshape::recoded;
-use crate::rewrite::{bare_parcel, find_row};
-use crate::seats::raise_all;
+use crate::get::StoredVersion;
+use crate::heal::HealDepth;
+use crate::inline::KeyRef;
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::{Lease, NOT_LEASEHOLDER};
+use crate::location::{UploadLocation, locate_record};
+use crate::metadata::ObjectMetadata;
+use crate::migration::{KeyMigration, MigrationSide, newest_upload};
+use crate::part_cleanup::{ReferencedParts, clean_up_parts};
+use crate::preconditions::Preconditions;
+use crate::put::{Versioning, WriteParams};
+use crate::recovery::recover_key;
+use crate::reencode::fetch_and_reencode;
+use crate::rewrite::{fetch_record, shardless_payload};
 use crate::set::ErasureSet;
 use crate::store::Store;
-use crate::sweep::{Listed, sweep};
-use crate::union::{Group, Union};
+use crate::union_scan::{KeyReplicas, UnionScan};
 
 /// Keys that are moved side by side.
-const MOVED_MAX: usize = 8;
+const MOVE_CONCURRENCY: usize = 8;
 
 /// What a pass over the old homes did.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Moves {
+pub struct MigrationPassStats {
     /// Keys that were moved.
-    pub keys: u64,
+    pub moved: u64,
     /// Keys that could not be, or not yet: the next pass tries again.
-    pub left: u64,
+    pub remaining: u64,
     /// Slots of which nothing is left in their old home, and the grant under which that was found: their
     /// move has ended.
-    pub ended: Vec<(Slot, Epoch)>,
+    pub finished_slots: Vec<(Slot, Epoch)>,
 }
 
 /// What became of a key in its old home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Leave {
+enum MoveOutcome {
     /// Nothing of it was there, as all drives say.
-    Gone,
+    Absent,
     /// It was moved.
     Moved,
     /// Something of it is there, or may be.
-    Left,
+    Remaining,
 }
 
 /// What one pass found of one set: the slots of which it saw nothing alive.
-type Clear = BTreeMap<Slot, Epoch>;
+type EmptySlots = BTreeMap<Slot, Epoch>;
 
 /// Says whether a pass is to go on.
-type Wanted<'a> = &'a (dyn Fn() -> bool + Sync);
+type ContinueFn<'a> = &'a (dyn Fn() -> bool + Sync);
 
 impl Store {
     /// Whether any slot is on the move.
-    pub fn moves(&self) -> bool {
-        self.pools.any_moves()
+    pub fn is_migrating(&self) -> bool {
+        self.pools.is_migrating()
     }
 
     /// Moves keys out of the old homes of the slots that this process holds: one pass over all of them, as long as it
     /// is wanted.
-    pub fn relocate<'a>(&'a self, is_wanted: Wanted<'a>) -> BoxFuture<'a, Moves> {
+    pub fn run_migration_pass<'a>(
+        &'a self,
+        should_continue: ContinueFn<'a>,
+    ) -> BoxFuture<'a, MigrationPassStats> {
         // Boxed, to be compiled here and not by whoever calls.
-        Box::pin(self.move_out(is_wanted))
+        Box::pin(self.migrate_sets(should_continue))
     }
 
-    async fn move_out(&self, is_wanted: Wanted<'_>) -> Moves {
-        let mut moves = Moves::default();
-        let mut clear: BTreeMap<u16, Option<Clear>> = BTreeMap::new();
+    async fn migrate_sets(&self, should_continue: ContinueFn<'_>) -> MigrationPassStats {
+        let mut stats = MigrationPassStats::default();
+        let mut empty_slots: BTreeMap<u16, Option<EmptySlots>> = BTreeMap::new();
         for set in &self.sets {
-            if !set.holder.leases().iter().any(|lease| leaves(set, lease)) {
+            if !set
+                .leaseholder
+                .leases()
+                .iter()
+                .any(|lease| is_outgoing(set, lease))
+            {
                 continue;
             }
-            let found = self.empty(set, is_wanted, &mut moves).await;
+            let found = self.migrate_set(set, should_continue, &mut stats).await;
             // A slot's keys are spread over all sets of the pool.
-            let of_pool = clear.entry(set.pool).or_default();
-            *of_pool = Some(match of_pool.take() {
+            let pool_slots = empty_slots.entry(set.pool).or_default();
+            *pool_slots = Some(match pool_slots.take() {
                 None => found,
                 Some(mut known) => {
                     known.retain(|slot, epoch| found.get(slot) == Some(&*epoch));
@@ -97,84 +105,92 @@ impl Store {
                 }
             });
         }
-        moves.ended = clear.into_values().flatten().flatten().collect();
-        moves
+        stats.finished_slots = empty_slots.into_values().flatten().flatten().collect();
+        stats
     }
 
     /// Moves all that is in one set and has to leave it.
-    async fn empty(
+    async fn migrate_set(
         &self,
         set: &Arc<ErasureSet>,
-        is_wanted: Wanted<'_>,
-        moves: &mut Moves,
-    ) -> Clear {
-        let mut leases = set.holder.leases();
-        leases.retain(|lease| leaves(set, lease));
-        let raised = raise_all(set, leases).await;
-        let all = Places::all(set.len());
-        let sure = raised.iter().filter(|(_, places)| *places == all);
-        let mut clear: Clear = sure.map(|(it, _)| (it.fence.slot, it.epoch)).collect();
-        let mut union = Union::new(set, Vec::new());
-        let mut due: Vec<Crossing> = Vec::new();
+        should_continue: ContinueFn<'_>,
+        stats: &mut MigrationPassStats,
+    ) -> EmptySlots {
+        let mut leases = set.leaseholder.leases();
+        leases.retain(|lease| is_outgoing(set, lease));
+        let raised = raise_fences(set, leases).await;
+        let all = DriveMask::all(set.len());
+        let fully_fenced = raised
+            .iter()
+            .filter(|(_, drive_indices)| *drive_indices == all);
+        let mut empty_slots: EmptySlots = fully_fenced
+            .map(|(it, _)| (it.fence.slot, it.epoch))
+            .collect();
+        let mut union = UnionScan::new(set, Vec::new());
+        let mut batch: Vec<KeyMigration> = Vec::new();
         loop {
             let next = union.next().await;
-            let ended = next.is_none();
-            if let Some(group) = next
-                && let Some(register) = Register::from_bytes(&group.register)
-                && (!group.is_buried() || register.space() == Space::Uploads)
-                && let Some(crossing) = self.crossing_of(set, &register)
+            let at_end = next.is_none();
+            if let Some(replicas) = next
+                && let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
+                && (!replicas.all_versions_deleted() || record_key.space() == KeySpace::Uploads)
+                && let Some(migration) = self.migration_for(set, &record_key)
             {
-                match (register.space(), group.is_gone()) {
-                    (Space::Objects, _) => due.push(crossing),
+                match (record_key.space(), replicas.is_deleted()) {
+                    (KeySpace::Objects, _) => batch.push(migration),
                     // The walk is no snapshot: an upload may have become an object, or kept one here, behind it.
-                    (Space::Uploads, true) if self.has_left(&crossing).await != Ok(true) => {
-                        clear.remove(&crossing.location.slot);
+                    (KeySpace::Uploads, true)
+                        if self.is_absent_from_source(&migration).await != Ok(true) =>
+                    {
+                        empty_slots.remove(&migration.location.slot);
                     }
                     (_, true) => {}
                     (_, false) => {
                         // What belongs to an upload holds its slot here until the upload ends.
-                        clear.remove(&crossing.location.slot);
-                        self.clear_up(&crossing, Arc::new(register), &group).await;
+                        empty_slots.remove(&migration.location.slot);
+                        self.clean_up_upload(&migration, Arc::new(record_key), &replicas)
+                            .await;
                     }
                 }
             }
-            if due.len() == MOVED_MAX || ended {
-                if !is_wanted() {
-                    return Clear::new();
+            if batch.len() == MOVE_CONCURRENCY || at_end {
+                if !should_continue() {
+                    return EmptySlots::new();
                 }
-                let began = Instant::now();
-                let left = due.iter().map(|crossing| self.leave(crossing));
-                let left = join_all(left).await;
+                let started = Instant::now();
+                let outcome = batch.iter().map(|migration| self.move_key(migration));
+                let outcome = join_all(outcome).await;
                 // Half of the time is for clients.
-                sleep(began.elapsed()).await;
-                for (crossing, left) in due.drain(..).zip(left) {
-                    moves.keys += u64::from(left == Leave::Moved);
-                    moves.left += u64::from(left == Leave::Left);
-                    if left != Leave::Gone {
-                        clear.remove(&crossing.location.slot);
+                sleep(started.elapsed()).await;
+                for (migration, outcome) in batch.drain(..).zip(outcome) {
+                    stats.moved += u64::from(outcome == MoveOutcome::Moved);
+                    stats.remaining += u64::from(outcome == MoveOutcome::Remaining);
+                    if outcome != MoveOutcome::Absent {
+                        empty_slots.remove(&migration.location.slot);
                     }
                 }
             }
-            if ended {
+            if at_end {
                 break;
             }
         }
-        let same = |slot: &Slot, epoch: &Epoch| {
-            let lease = set.holder.lease(*slot);
+        let is_current = |slot: &Slot, epoch: &Epoch| {
+            let lease = set.leaseholder.lease(*slot);
             lease.is_ok_and(|lease| lease.epoch == *epoch)
         };
-        clear.retain(|slot, epoch| union.whole() && same(slot, epoch));
-        clear
+        empty_slots.retain(|slot, epoch| union.is_complete() && is_current(slot, epoch));
+        empty_slots
     }
 
     /// The way of a register's key, if that has to leave a set.
-    fn crossing_of(&self, set: &ErasureSet, register: &Register) -> Option<Crossing> {
-        let (bucket, key, location) = home(self.deployment, register)?;
-        let (slot, (old, new)) = (location.slot, self.sets_of(&location).ok()?);
-        let new = new.filter(|_| old.number == set.number && set.holder.holds(slot))?;
-        Some(Crossing {
-            old: Arc::clone(old),
-            new: Arc::clone(new),
+    fn migration_for(&self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyMigration> {
+        let (bucket, key, location) = locate_record(self.deployment, record_key)?;
+        let (slot, (source, target)) = (location.slot, self.candidate_sets(&location).ok()?);
+        let target =
+            target.filter(|_| source.number == set.number && set.leaseholder.holds(slot))?;
+        Some(KeyMigration {
+            source: Arc::clone(source),
+            target: Arc::clone(target),
             bucket,
             key,
             location,
@@ -184,211 +200,239 @@ impl Store {
     /// Sees to what would keep a slot in its old home for good. Rows on which drives differ are noted for heal; stray parts
     /// that all have are left to the recount. An upload whose begin was cut off and showed only after its key had left is
     /// given up: nobody was told of it. What fails is tried in the next pass.
-    async fn clear_up(
+    async fn clean_up_upload(
         &self,
-        crossing: &Crossing,
-        register: Arc<Register>,
-        group: &Group,
+        migration: &KeyMigration,
+        record_key: Arc<RecordKey>,
+        replicas: &KeyReplicas,
     ) -> Option<()> {
-        let (old, key) = (&crossing.old, &crossing.key);
-        let (bucket, location) = (crossing.bucket, crossing.location);
-        if !group.agrees() {
-            old.hints.note(&register, location.slot, Depth::Rows);
+        let (source, key) = (&migration.source, &migration.key);
+        let (bucket, location) = (migration.bucket, migration.location);
+        if !replicas.is_consistent() {
+            source
+                .heal_queue
+                .push(&record_key, location.slot, HealDepth::Records);
         }
-        if register.space() != Space::Uploads {
+        if record_key.space() != KeySpace::Uploads {
             return None;
         }
-        let turn = self.turn(bucket, key, location).await.ok()?;
-        if !Arc::ptr_eq(&turn.set, old) {
-            let at = UploadSpot::of(self.deployment, &register)?;
-            let begun = group.heads().next()?.modified;
-            old.give_up(&at, begun).await.ok()?;
+        let permit = self
+            .acquire_write_permit(bucket, key, location)
+            .await
+            .ok()?;
+        if !Arc::ptr_eq(&permit.set, source) {
+            let upload_loc = UploadLocation::from_record_key(self.deployment, &record_key)?;
+            let created = replicas.headers().next()?.modified;
+            source.abort_upload(&upload_loc, created).await.ok()?;
         }
         Some(())
     }
 
     /// Whether a key has neither a version nor an open upload in its old home, so that all changes go to the new one. A
     /// quorum tells: what older holders left on other drives, the walk has seen.
-    async fn has_left(&self, crossing: &Crossing) -> Result<bool, Error> {
-        let _turn = self.enter_crossing(crossing).await?;
-        let (old, spot) = (&crossing.old, crossing.spot());
-        let pass = old.holder.enter(&spot.register).await?;
-        let decided = decide(old, &pass, &spot.register, spot.slot, Want::Latest).await?;
-        let (bucket, key) = (crossing.bucket, &crossing.key);
-        Ok(decided.history.current().is_none()
-            && newest_upload(old, bucket, key, spot.slot).await?.is_none())
+    async fn is_absent_from_source(&self, migration: &KeyMigration) -> Result<bool, Error> {
+        let _lock = self.lock_migration(migration).await?;
+        let (source, loc) = (&migration.source, migration.key_location());
+        let guard = source.leaseholder.lock(&loc.record_key).await?;
+        let recovered = recover_key(
+            source,
+            &guard,
+            &loc.record_key,
+            loc.slot,
+            VersionSelector::Latest,
+        )
+        .await?;
+        let (bucket, key) = (migration.bucket, &migration.key);
+        Ok(recovered.history.current().is_none()
+            && newest_upload(source, bucket, key, loc.slot)
+                .await?
+                .is_none())
     }
 
-    async fn leave(&self, crossing: &Crossing) -> Leave {
-        let result = self.try_leave(crossing).await;
-        crossing.track_damage(result.as_ref().err());
+    async fn move_key(&self, migration: &KeyMigration) -> MoveOutcome {
+        let result = self.try_move_key(migration).await;
+        migration.track_damage(result.as_ref().err());
         match result {
-            Ok(leave) => leave,
+            Ok(outcome) => outcome,
             Err(error) => {
-                let object = crossing.old.object_name(&crossing.spot().register);
+                let object = migration
+                    .source
+                    .object_name(&migration.key_location().record_key);
                 tracing::warn!(object, %error, "a key is not moved to its new pool yet");
-                Leave::Left
+                MoveOutcome::Remaining
             }
         }
     }
 
-    async fn try_leave(&self, crossing: &Crossing) -> Result<Leave, Error> {
-        let copies = crossing.copy_large().await?;
-        let (_pass, _bound) = self.enter_crossing(crossing).await?;
-        crossing.leave(copies).await
+    async fn try_move_key(&self, migration: &KeyMigration) -> Result<MoveOutcome, Error> {
+        let copies = migration.copy_large().await?;
+        let (_guard, _pins) = self.lock_migration(migration).await?;
+        migration.move_versions(copies).await
     }
 }
 
 /// Whether a slot has to leave a set.
-fn leaves(set: &ErasureSet, lease: &Lease) -> bool {
-    set.leaving.read().contains(lease.fence.slot)
+fn is_outgoing(set: &ErasureSet, lease: &Lease) -> bool {
+    set.outgoing_slots.read().contains(lease.fence.slot)
 }
 
 /// A version whose bytes are in the new home already, and the parts that it is made of.
-struct Arrival {
-    parcel: Parcel,
-    parts: Option<Parts>,
+struct StagedCopy {
+    payload: CommitPayload,
+    parts: Option<CopiedParts>,
     lost: Option<LostCopy>,
 }
 
 /// Parts that were copied, and that no version lists yet. Heal would take them for what an upload left behind: it is
 /// kept off by their turn, and another holder by the lease. What is not listed in the end is swept.
-struct Parts {
+struct CopiedParts {
     set: Arc<ErasureSet>,
-    at: UploadSpot,
-    pass: Pass,
+    upload_loc: UploadLocation,
+    guard: KeyGuard,
     lease: Lease,
 }
 
-impl Drop for Parts {
+impl Drop for CopiedParts {
     fn drop(&mut self) {
-        let (set, at) = (Arc::clone(&self.set), self.at.clone());
+        let (set, upload_loc) = (Arc::clone(&self.set), self.upload_loc.clone());
         tokio::spawn(async move {
             // In a turn of its own: a commit that lists them may still be on its way.
-            match set.holder.enter(&at.upload.register).await {
-                Ok(pass) => sweep(set, at, pass, Listed::Ask).await,
-                Err(_) => set.hints.give_up(),
+            match set.leaseholder.lock(&upload_loc.upload.record_key).await {
+                Ok(guard) => clean_up_parts(set, upload_loc, guard, ReferencedParts::Unknown).await,
+                Err(_) => set.heal_queue.request_scan(),
             }
         });
     }
 }
 
 /// By the order that the version's row has in the old home.
-type Copies = HashMap<Order, Arrival>;
+type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
 
-impl Crossing {
+impl KeyMigration {
     /// Copies the bytes of large versions. Nobody waits for that: what is changed meanwhile was copied in
     /// vain.
-    async fn copy_large(&self) -> Result<Copies, Error> {
+    async fn copy_large(&self) -> Result<StagedCopies, Error> {
         let mut copies = self.copy_lost().await?;
-        let mut large = self.old.versions(&self.spot()).await?;
-        large.retain(|head| is_large(head) && !copies.contains_key(&head.order));
+        let mut large = self.source.read_history(&self.key_location()).await?;
+        large.retain(|header| is_large(header) && !copies.contains_key(&header.seq));
         // An upload may keep its key here for days, and each pass would copy all of it.
-        let upload = newest_upload(&self.old, self.bucket, &self.key, self.location.slot);
+        let upload = newest_upload(&self.source, self.bucket, &self.key, self.location.slot);
         if large.is_empty() || upload.await?.is_some() {
             return Ok(copies);
         }
-        for head in large {
-            copies.insert(head.order, self.copy(&head, false).await?);
+        for header in large {
+            copies.insert(header.seq, self.stage_copy(&header, false).await?);
         }
         Ok(copies)
     }
 
     /// Moves the key, unless it was moved, or has to stay. The caller has the right to change it.
-    async fn leave(&self, mut copies: Copies) -> Result<Leave, Error> {
-        let spot = self.spot();
-        let (old, new) = self.hear(&spot).await?;
-        let was_there = !old.living().is_empty();
-        let stays = Arc::ptr_eq(self.choose(&old, &new).await?, &self.old);
-        let versions = old.living();
-        if !stays || versions.is_empty() {
-            let gone = !stays && !was_there && old.sure;
-            return Ok(if gone { Leave::Gone } else { Leave::Left });
+    async fn move_versions(&self, mut copies: StagedCopies) -> Result<MoveOutcome, Error> {
+        let loc = self.key_location();
+        let (source, target) = self.read_both(&loc).await?;
+        let was_in_source = !source.live_versions().is_empty();
+        let source_owns = Arc::ptr_eq(self.choose_owner(&source, &target).await?, &self.source);
+        let versions = source.live_versions();
+        if !source_owns || versions.is_empty() {
+            let is_absent = !source_owns && !was_in_source && source.all_responded;
+            return Ok(if is_absent {
+                MoveOutcome::Absent
+            } else {
+                MoveOutcome::Remaining
+            });
         }
         let (key, slot) = (&self.key, self.location.slot);
-        let missing = |head: &&Head| is_large(head) && !copies.contains_key(&head.order);
-        if versions.iter().any(|head| missing(&head))
-            || !old.decided.history.presumed.is_empty()
-            || newest_upload(&self.old, self.bucket, key, slot)
+        let missing =
+            |header: &&RecordHeader| is_large(header) && !copies.contains_key(&header.seq);
+        if versions.iter().any(|header| missing(&header))
+            || !source.recovered.history.presumed.is_empty()
+            || newest_upload(&self.source, self.bucket, key, slot)
                 .await?
                 .is_some()
         {
-            return Ok(Leave::Left);
+            return Ok(MoveOutcome::Remaining);
         }
         let mut releases = Vec::new();
-        for head in &versions {
-            let mut copy = match copies.remove(&head.order) {
+        for header in &versions {
+            let mut copy = match copies.remove(&header.seq) {
                 Some(copy) => copy,
-                None => self.copy(head, false).await?,
+                None => self.stage_copy(header, false).await?,
             };
             match copy.lost.take() {
-                Some(lost) => releases.push(self.commit_lost(&new, copy, lost).await?),
-                None => self.arrive(&new, copy).await?,
+                Some(lost) => releases.push(self.commit_lost(&target, copy, lost).await?),
+                None => self.commit_copy(&target, copy).await?,
             }
         }
-        old.follow(&new)?;
-        old.take_away(&versions).await?;
-        old.bar(old.born()).await?;
-        self.old.counters.move_key(self.old.pool, &versions);
-        Ok(Leave::Moved)
+        source.advance_past(&target)?;
+        source.delete_versions(&versions).await?;
+        source.write_barrier(source.max_created_seq()).await?;
+        self.source
+            .counters
+            .count_moved_key(self.source.pool, &versions);
+        Ok(MoveOutcome::Moved)
     }
 
     /// Commits a copy in the new home.
-    async fn arrive(&self, new: &Side<'_>, copy: Arrival) -> Result<(), Error> {
-        let mut parcel = copy.parcel;
-        let row = Arc::make_mut(&mut parcel.row);
-        row.head.prev = predecessor(&row.head, &new.decided.history.versions);
-        let (pass, lease) = (new.pass.clone(), new.decided.lease);
+    async fn commit_copy(&self, target: &MigrationSide<'_>, copy: StagedCopy) -> Result<(), Error> {
+        let mut payload = copy.payload;
+        let record = Arc::make_mut(&mut payload.record);
+        record.header.prev = predecessor(&record.header, &target.recovered.history.versions);
+        let (guard, lease) = (target.guard.clone(), target.recovered.lease);
         let Some(parts) = copy.parts else {
-            return self.new.commit(pass, lease, parcel).await.map(drop);
+            return self.target.commit(guard, lease, payload).await.map(drop);
         };
         if parts.lease != lease {
-            return Err(NOT_MINE);
+            return Err(NOT_LEASEHOLDER);
         }
-        self.new
-            .commit(pass.within(&parts.pass), lease, parcel)
+        self.target
+            .commit(guard.with_outer(&parts.guard), lease, payload)
             .await?;
         Ok(())
     }
 
     /// A version as the new home is to commit it. Its bytes are safe there, or ride along.
-    async fn copy(&self, head: &Head, skip_lost_parts: bool) -> Result<Arrival, Error> {
-        let spot = self.spot();
-        let whose = Whose {
-            register: Arc::clone(&spot.register),
-            slot: spot.slot,
+    async fn stage_copy(
+        &self,
+        header: &RecordHeader,
+        skip_lost_parts: bool,
+    ) -> Result<StagedCopy, Error> {
+        let loc = self.key_location();
+        let key_ref = KeyRef {
+            record_key: Arc::clone(&loc.record_key),
+            slot: loc.slot,
         };
-        if matches!(head.placed, Placed::Inline | Placed::File) {
-            let parcel = recoded(&self.old, &self.new, &whose, head).await?;
-            return Ok(Arrival {
-                parcel,
+        if matches!(header.location, DataLocation::Inline | DataLocation::File) {
+            let payload = fetch_and_reencode(&self.source, &self.target, &key_ref, header).await?;
+            return Ok(StagedCopy {
+                payload,
                 parts: None,
                 lost: None,
             });
         }
-        let row = find_row(&self.old, &whose.register, whose.slot, head).await?;
-        let mut properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-        let parts = match head.placed {
-            Placed::Parts => Some(
-                self.copy_parts(&whose, head, &mut properties, skip_lost_parts)
+        let record = fetch_record(&self.source, &key_ref.record_key, key_ref.slot, header).await?;
+        let mut metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let parts = match header.location {
+            DataLocation::Parts => Some(
+                self.copy_parts(&key_ref, header, &mut metadata, skip_lost_parts)
                     .await?,
             ),
             _ => None,
         };
-        let first = properties.extents.first();
-        let geometry = first.map_or(self.new.standard, |extent| extent.geometry);
-        let copy = Head {
-            order: Order::ZERO,
+        let first = metadata.extents.first();
+        let geometry = first.map_or(self.target.standard, |extent| extent.geometry);
+        let copy = RecordHeader {
+            seq: SequenceNumber::ZERO,
             geometry,
-            rotation: spot.rotation(geometry),
-            data: first.map_or(head.data, |extent| extent.data),
-            ..*head
+            rotation: loc.rotation(geometry),
+            data_id: first.map_or(header.data_id, |extent| extent.data),
+            ..*header
         };
-        let all = Places::all(self.new.len());
-        let mut parcel = bare_parcel(&self.new, &whose.register, copy, &properties, all);
-        Arc::make_mut(&mut parcel.row).files = properties.files().collect();
-        Ok(Arrival {
-            parcel,
+        let all = DriveMask::all(self.target.len());
+        let mut payload =
+            shardless_payload(&self.target, &key_ref.record_key, copy, &metadata, all);
+        Arc::make_mut(&mut payload.record).files = metadata.files().collect();
+        Ok(StagedCopy {
+            payload,
             parts,
             lost: None,
         })
@@ -398,56 +442,73 @@ impl Crossing {
     /// it.
     async fn copy_parts(
         &self,
-        whose: &Whose,
-        head: &Head,
-        properties: &mut Properties,
+        key_ref: &KeyRef,
+        header: &RecordHeader,
+        metadata: &mut ObjectMetadata,
         skip_lost: bool,
-    ) -> Result<Parts, Error> {
-        let id = properties.upload.ok_or(Error::Damaged)?;
-        let at = UploadSpot::new(self.bucket, &self.key, self.location, id);
-        let pass = self.new.holder.enter(&at.upload.register).await?;
-        let lease = self.new.holder.lease(self.location.slot)?;
-        let parts = Parts {
-            set: Arc::clone(&self.new),
-            at,
-            pass,
+    ) -> Result<CopiedParts, Error> {
+        let id = metadata.upload.ok_or(Error::Damaged)?;
+        let upload_loc = UploadLocation::new(self.bucket, &self.key, self.location, id);
+        let guard = self
+            .target
+            .leaseholder
+            .lock(&upload_loc.upload.record_key)
+            .await?;
+        let lease = self.target.leaseholder.lease(self.location.slot)?;
+        let parts = CopiedParts {
+            set: Arc::clone(&self.target),
+            upload_loc,
+            guard,
             lease,
         };
         let mut copied = Vec::new();
-        for extent in &mut properties.extents {
-            let of_part = |extent| Properties {
+        for extent in &mut metadata.extents {
+            let part_metadata = |extent| ObjectMetadata {
                 extents: vec![extent],
-                ..Properties::default()
+                ..ObjectMetadata::default()
             };
-            let found = Found::of(&self.old, whose, *head, of_part(extent.clone()));
-            let bytes = found.stream(ByteRange::whole(extent.size)).boxed();
-            let (spot, class) = (parts.at.part(extent.number), head.class);
-            let (content, fresh) = match self.new.code_anew(&spot, class, extent, bytes).await {
+            let version = StoredVersion::new(
+                &self.source,
+                key_ref,
+                *header,
+                part_metadata(extent.clone()),
+            );
+            let bytes = version.stream(ByteRange::full(extent.size)).boxed();
+            let (loc, class) = (parts.upload_loc.part(extent.number), header.class);
+            let (content, reencoded) = match self
+                .target
+                .reencode_extent(&loc, class, extent, bytes)
+                .await
+            {
                 Err(Error::Damaged) if skip_lost => {
                     self.adapt_lost_extent(extent);
                     continue;
                 }
-                coded => coded?,
+                result => result?,
             };
-            *extent = fresh;
-            let change = Change {
+            *extent = reencoded;
+            let change = WriteParams {
                 versioning: Versioning::Off,
-                expect: &Expect::Anything,
+                preconditions: &Preconditions::Unconditional,
                 etag: Etag::Md5(extent.md5),
                 class,
-                now: head.modified,
-                properties: &of_part(extent.clone()),
+                now: header.modified,
+                metadata: &part_metadata(extent.clone()),
             };
-            let order = self
-                .new
-                .order_by(&spot, parts.pass.clone(), lease, &change, &content);
-            order.await?;
+            let commit = self.target.commit_version_locked(
+                &loc,
+                parts.guard.clone(),
+                lease,
+                &change,
+                &content,
+            );
+            commit.await?;
             copied.push(extent);
         }
         let staged: Vec<_> = copied.iter().map(|extent| (**extent).clone()).collect();
         let committed = self
-            .new
-            .extents_now(&parts.at, &parts.pass, staged.iter())
+            .target
+            .current_extents(&parts.upload_loc, &parts.guard, staged.iter())
             .await?;
         for (extent, committed) in copied.into_iter().zip(committed) {
             *extent = committed;
@@ -457,17 +518,17 @@ impl Crossing {
 }
 
 /// Whether the bytes of a version are copied before its key is held.
-fn is_large(head: &Head) -> bool {
-    matches!(head.placed, Placed::File | Placed::Parts)
+fn is_large(header: &RecordHeader) -> bool {
+    matches!(header.location, DataLocation::File | DataLocation::Parts)
 }
 
 /// What a copy names as its predecessor: nothing that its new home knows of was born in between.
-fn predecessor(head: &Head, known: &[quorum::Decided]) -> Order {
-    if head.version == VersionId::Null && head.prev == Order::ZERO {
+fn predecessor(header: &RecordHeader, known: &[quorum::DecidedRecord]) -> SequenceNumber {
+    if header.version == VersionId::Null && header.prev == SequenceNumber::ZERO {
         // It was written without a look, and shuts out nothing.
-        return Order::ZERO;
+        return SequenceNumber::ZERO;
     }
-    let births = known.iter().map(|version| version.head.born);
-    let older = births.filter(|born| *born < head.born);
-    older.max().unwrap_or(Order::ZERO).max(head.prev)
+    let created = known.iter().map(|version| version.header.created_seq);
+    let older = created.filter(|created_seq| *created_seq < header.created_seq);
+    older.max().unwrap_or(SequenceNumber::ZERO).max(header.prev)
 }

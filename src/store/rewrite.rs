@@ -3,27 +3,27 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use drive::{Register, Row, RowAnswer};
-use erasure::{FRAME_HEAD_LEN, FrameId, ShardKey};
+use drive::{DriveRecord, Record, RecordKey};
+use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use quorum::{Places, Shard};
-use types::{Head, Kind, Placed, Slot};
+use quorum::{DriveMask, ShardHealth};
+use types::{DataLocation, RecordHeader, RecordKind, Slot};
 
-use crate::ahead::Room;
-use crate::commit::Parcel;
+use crate::commit::CommitPayload;
 use crate::error::Error;
-use crate::gates::Pass;
-use crate::heal::Depth;
-use crate::holder::Lease;
-use crate::inline::{self, Whose};
-use crate::properties::{Extent, Properties};
-use crate::reshape::{is_due, reshaped};
+use crate::heal::HealDepth;
+use crate::inline::{self, KeyRef};
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::Lease;
+use crate::metadata::{Extent, ObjectMetadata};
+use crate::read_ahead::BufferBudget;
+use crate::reencode::{needs_reencoding, reencode_in_place};
 use crate::set::ErasureSet;
-use crate::shards::too_few;
+use crate::shards::missing_shards_error;
 
 /// Parts whose files are looked for side by side.
-const PARTS_AT_ONCE: usize = 16;
+const PART_CHECK_CONCURRENCY: usize = 16;
 
 /// Commits a row again until W drives have it (rule 3b): all as it was, but for the next order of
 /// this lease if it has one of an older lease. Under its old order it would stay below what a
@@ -32,94 +32,100 @@ const PARTS_AT_ONCE: usize = 16;
 /// like any other (rule 4).
 pub(crate) async fn recommit(
     set: &Arc<ErasureSet>,
-    pass: &Pass,
+    guard: &KeyGuard,
     lease: Lease,
-    register: &Arc<Register>,
-    head: &Head,
-    holders: Places,
+    record_key: &Arc<RecordKey>,
+    header: &RecordHeader,
+    sources: DriveMask,
 ) -> Result<(), Error> {
     let slot = lease.fence.slot;
-    let whose = Whose {
-        register: Arc::clone(register),
+    let key_ref = KeyRef {
+        record_key: Arc::clone(record_key),
         slot,
     };
-    if is_due(set, head) {
-        let parcel = reshaped(set, &whose, head).await?;
-        set.commit(pass.clone(), lease, parcel).await?;
+    if needs_reencoding(set, header) {
+        let payload = reencode_in_place(set, &key_ref, header).await?;
+        set.commit(guard.clone(), lease, payload).await?;
         return Ok(());
     }
-    if matches!(head.placed, Placed::File | Placed::Parts) {
+    if matches!(header.location, DataLocation::File | DataLocation::Parts) {
         // A drive may hold the record without its shard files.
-        parts_are_there(set, &whose, head).await?;
+        check_extents_readable(set, &key_ref, header).await?;
     }
-    if head.placed == Placed::Parts {
+    if header.location == DataLocation::Parts {
         // The row goes everywhere, parts are where they were committed.
-        set.hints.note(register, slot, Depth::Rows);
+        set.heal_queue.push(record_key, slot, HealDepth::Records);
     }
-    let all = Places::all(set.len());
-    let parcel = if head.placed == Placed::File && !head.adds_shards() {
-        let row = find_row(set, register, slot, head).await?;
-        set.same_bytes(whose, &row).await?
+    let all = DriveMask::all(set.len());
+    let payload = if header.location == DataLocation::File && !header.adds_shards() {
+        let record = fetch_record(set, record_key, slot, header).await?;
+        set.reuse_shards(key_ref, &record).await?
     } else {
-        write_again(set, &whose, head, (holders, all), None).await?
+        rebuild_payload(set, &key_ref, header, (sources, all), None).await?
     };
-    set.commit(pass.clone(), lease, parcel).await?;
+    set.commit(guard.clone(), lease, payload).await?;
     Ok(())
 }
 
 /// Fails unless each part of a version has as many shard files as it takes to read it. While a completion was cut off and
 /// its row was not seen, a part may have been written or coded anew: the files that the row lists are gone then.
-pub(crate) async fn parts_are_there(
+pub(crate) async fn check_extents_readable(
     set: &Arc<ErasureSet>,
-    whose: &Whose,
-    head: &Head,
+    key_ref: &KeyRef,
+    header: &RecordHeader,
 ) -> Result<(), Error> {
-    let row = find_row(set, &whose.register, whose.slot, head).await?;
-    let mut extents = Properties::decode(&row.tail)
+    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
+    let mut extents = ObjectMetadata::decode(&record.metadata)
         .map_err(|_| Error::Damaged)?
         .extents;
-    extents.retain(|extent| extent.placed == Placed::File);
-    let look = |extent: Extent| {
-        let shards = set.shards(&whose.register, whose.slot, &extent);
-        async move { shards.suffice().await }
+    extents.retain(|extent| extent.data_location == DataLocation::File);
+    let check = |extent: Extent| {
+        let shards = set.extent_reader(&key_ref.record_key, key_ref.slot, &extent);
+        async move { shards.check_readable().await }
     };
-    let looks = stream::iter(extents).map(look);
-    looks.buffer_unordered(PARTS_AT_ONCE).try_collect().await
+    let checks = stream::iter(extents).map(check);
+    checks
+        .buffer_unordered(PART_CHECK_CONCURRENCY)
+        .try_collect()
+        .await
 }
 
 /// A row as it was first committed, from any drive that has it.
-pub(crate) async fn find_row(
+pub(crate) async fn fetch_record(
     set: &Arc<ErasureSet>,
-    register: &Arc<Register>,
+    record_key: &Arc<RecordKey>,
     slot: Slot,
-    head: &Head,
-) -> Result<Arc<Row>, Error> {
-    let mut copies = set.copies(register, slot, head);
+    header: &RecordHeader,
+) -> Result<Arc<Record>, Error> {
+    let mut replicas = set.fetch_replicas(record_key, slot, header);
     let mut unknown = false;
-    while let Some((_, copy)) = copies.next().await {
-        match copy {
-            Ok(RowAnswer { row: Some(row), .. }) => return Ok(row),
+    while let Some((_, replica)) = replicas.next().await {
+        match replica {
+            Ok(DriveRecord {
+                record: Some(record),
+                ..
+            }) => return Ok(record),
             Ok(_) => {}
-            Err(state) => unknown |= state == Shard::Unknown,
+            Err(state) => unknown |= state == ShardHealth::Unknown,
         }
     }
-    Err(too_few(unknown))
+    Err(missing_shards_error(unknown))
 }
 
 /// A row without bytes, to be committed on these places.
-pub(crate) fn bare_parcel(
+pub(crate) fn shardless_payload(
     set: &ErasureSet,
-    register: &Arc<Register>,
-    head: Head,
-    properties: &Properties,
-    ready: Places,
-) -> Parcel {
-    Parcel {
-        register: Arc::clone(register),
-        row: Arc::new(Row {
-            head,
+    record_key: &Arc<RecordKey>,
+    header: RecordHeader,
+    metadata: &ObjectMetadata,
+    ready: DriveMask,
+) -> CommitPayload {
+    CommitPayload {
+        record_key: Arc::clone(record_key),
+        record: Arc::new(Record {
+            header,
             files: [].into(),
-            tail: properties.encode(),
+            metadata: metadata.encode(),
         }),
         inline: vec![None; set.len()],
         ready,
@@ -127,121 +133,132 @@ pub(crate) fn bare_parcel(
 }
 
 /// Rebuilds what `stale` places lack from `sources`: the same row, to be committed on them.
-pub(crate) async fn write_again(
+pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
-    whose: &Whose,
-    head: &Head,
-    (sources, stale): (Places, Places),
-    room: Option<&Room>,
-) -> Result<Parcel, Error> {
-    if head.kind == Kind::Tombstone {
+    key_ref: &KeyRef,
+    header: &RecordHeader,
+    (sources, stale): (DriveMask, DriveMask),
+    budget: Option<&BufferBudget>,
+) -> Result<CommitPayload, Error> {
+    if header.kind == RecordKind::Tombstone {
         // Its head is all there is to it: that does though every copy is damaged.
-        let nothing = Properties::default();
-        return Ok(bare_parcel(set, &whose.register, *head, &nothing, stale));
+        let empty = ObjectMetadata::default();
+        return Ok(shardless_payload(
+            set,
+            &key_ref.record_key,
+            *header,
+            &empty,
+            stale,
+        ));
     }
-    let row = find_row(set, &whose.register, whose.slot, head).await?;
+    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
     let mut inline = vec![None; set.len()];
     let mut ready = stale;
-    match head.placed {
-        Placed::Inline => inline = inline_frames(set, whose, &extent_of(&row)?, head).await?,
-        Placed::File => {
-            let (has, lacking) = (stale.and(sources), stale.without(sources));
-            let extent = extent_of(&row)?;
-            ready = has.or(rewrite_file(set, whose, &extent, (sources, lacking), room).await?);
+    match header.location {
+        DataLocation::Inline => {
+            inline = rebuild_inline_frames(set, key_ref, &first_extent(&record)?, header).await?
         }
-        Placed::Nowhere | Placed::Parts => {}
+        DataLocation::File => {
+            let (present, targets) = (stale.intersection(sources), stale.without(sources));
+            let extent = first_extent(&record)?;
+            ready = present.union(
+                rebuild_shard_files(set, key_ref, &extent, (sources, targets), budget).await?,
+            );
+        }
+        DataLocation::None | DataLocation::Parts => {}
     }
-    Ok(Parcel {
-        register: Arc::clone(&whose.register),
-        row,
+    Ok(CommitPayload {
+        record_key: Arc::clone(&key_ref.record_key),
+        record,
         inline,
         ready,
     })
 }
 
 /// What a row with bytes of its own says of them.
-pub(crate) fn extent_of(row: &Row) -> Result<Extent, Error> {
-    let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-    properties.extents.into_iter().next().ok_or(Error::Damaged)
+pub(crate) fn first_extent(record: &Record) -> Result<Extent, Error> {
+    let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+    metadata.extents.into_iter().next().ok_or(Error::Damaged)
 }
 
 /// Every place's frame of an inline row.
-async fn inline_frames(
+async fn rebuild_inline_frames(
     set: &Arc<ErasureSet>,
-    whose: &Whose,
+    key_ref: &KeyRef,
     extent: &Extent,
-    head: &Head,
+    header: &RecordHeader,
 ) -> Result<Vec<Option<Bytes>>, Error> {
     let k = extent.geometry.data();
     let enough = |shards: &[Option<Bytes>]| shards.iter().flatten().count() >= k;
-    let none = vec![None; set.len()];
-    let gathered = inline::gather(set, whose, extent, head, &none, enough).await;
+    let no_frames = vec![None; set.len()];
+    let gathered = inline::gather(set, key_ref, extent, header, &no_frames, enough).await;
     let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
     let lost: Vec<usize> = (0..set.len()).filter(missing).collect();
-    let shards = gathered.rebuilt(set, extent, &lost)?;
+    let shards = gathered.reconstruct(set, extent, &lost)?;
     let key = ShardKey::new(set.deployment, extent.data, u32::from(extent.number));
-    let frame = |place: usize| {
-        let index = placement::shard_on(u16::from(extent.rotation), place, set.len());
+    let frame = |drive_index: usize| {
+        let index = placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
         let shard = shards.get(index)?.as_ref()?;
-        Some(seal(&key, extent, 0, index, shard))
+        Some(encode_frame(&key, extent, 0, index, shard))
     };
     Ok((0..set.len()).map(frame).collect())
 }
 
-fn seal(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]) -> Bytes {
+fn encode_frame(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]) -> Bytes {
     let id = FrameId {
         stripe,
         shard: u8::try_from(index).unwrap_or(u8::MAX),
         geometry: extent.geometry,
     };
-    let mut frame = BytesMut::with_capacity(FRAME_HEAD_LEN + shard.len());
-    frame.extend_from_slice(&key.seal(id, shard));
+    let mut frame = BytesMut::with_capacity(FRAME_HEADER_LEN + shard.len());
+    frame.extend_from_slice(&key.checksum(id, shard));
     frame.extend_from_slice(shard);
     frame.freeze()
 }
 
 /// Writes the shard files of an extent again on some places. Says which of them have theirs. Upkeep brings a
 /// room to read through the others; a commit waits for none.
-pub(crate) async fn rewrite_file(
+pub(crate) async fn rebuild_shard_files(
     set: &Arc<ErasureSet>,
-    whose: &Whose,
+    key_ref: &KeyRef,
     extent: &Extent,
-    (sources, lacking): (Places, Places),
-    room: Option<&Room>,
-) -> Result<Places, Error> {
-    let mut shards = set.shards(&whose.register, whose.slot, extent);
-    if let Some(room) = room {
-        shards = shards.read_through(room).await;
+    (sources, targets): (DriveMask, DriveMask),
+    budget: Option<&BufferBudget>,
+) -> Result<DriveMask, Error> {
+    let mut shards = set.extent_reader(&key_ref.record_key, key_ref.slot, extent);
+    if let Some(budget) = budget {
+        shards = shards.with_read_ahead(budget).await;
     }
-    let shard = |place| placement::shard_on(u16::from(extent.rotation), place, set.len());
-    let indices: Vec<usize> = lacking.iter().map(shard).collect();
+    let shard =
+        |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
+    let indices: Vec<usize> = targets.iter().map(shard).collect();
     let sources: Vec<usize> = sources.iter().map(shard).collect();
-    let open = |place: usize| {
-        let drive = set.drives.get(place).cloned();
-        let register = Arc::clone(&whose.register);
-        async move { drive?.stage(extent.data, register).await.ok() }
+    let open = |drive_index: usize| {
+        let drive = set.drives.get(drive_index).cloned();
+        let record_key = Arc::clone(&key_ref.record_key);
+        async move { drive?.stage(extent.data, record_key).await.ok() }
     };
-    let mut stages = join_all(lacking.iter().map(open)).await;
+    let mut stages = join_all(targets.iter().map(open)).await;
     for stripe in 0..shards.layout.stripes() {
         if stages.iter().all(Option::is_none) {
             break;
         }
-        let rebuilt = shards.stripe(stripe, &sources, &indices).await?;
+        let rebuilt = shards.rebuild_stripe(stripe, &sources, &indices).await?;
         for ((stage, index), shard) in stages.iter_mut().zip(&indices).zip(rebuilt) {
             let Some(writer) = stage else { continue };
-            let frame = seal(&shards.key, extent, stripe, *index, &shard);
+            let frame = encode_frame(&shards.key, extent, stripe, *index, &shard);
             if writer.append(frame).await.is_err() {
                 *stage = None;
             }
         }
     }
-    let finish = |stage: Option<Box<dyn drive::Stage>>| async move {
+    let finish = |stage: Option<Box<dyn drive::ShardStager>>| async move {
         match stage {
             Some(stage) => stage.finish().await.is_ok(),
             None => false,
         }
     };
     let finished = join_all(stages.into_iter().map(finish)).await;
-    let done = lacking.iter().zip(finished).filter(|(_, done)| *done);
-    Ok(done.map(|(place, _)| place).collect())
+    let done = targets.iter().zip(finished).filter(|(_, done)| *done);
+    Ok(done.map(|(drive_index, _)| drive_index).collect())
 }

@@ -2,114 +2,118 @@
 
 use std::sync::Arc;
 
-use drive::{Register, Scan, ScanPage, Status};
+use drive::{RecordKey, Scan, ScanPage, Status};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorum::{Listing, Rule, left_out};
+use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
 
 use crate::error::{Cause, Error};
-use crate::list::View;
-use crate::set::{ErasureSet, HEDGE_AFTER};
+use crate::list::ListView;
+use crate::set::{ErasureSet, HEDGE_DELAY};
 
 /// One drive's scan.
 pub(crate) struct Cursor {
-    pub(crate) place: usize,
+    pub(crate) drive_index: usize,
     pub(crate) page: ScanPage,
     /// The next row of the page.
-    pub(crate) at: usize,
+    pub(crate) offset: usize,
 }
 
 impl Cursor {
     /// The register at hand.
-    pub(crate) fn register(&self) -> Option<&[u8]> {
-        let row = self.page.rows.get(self.at)?;
-        let from = usize::try_from(row.register.start).ok()?;
+    pub(crate) fn record_key(&self) -> Option<&[u8]> {
+        let record = self.page.records.get(self.offset)?;
+        let from = usize::try_from(record.record_key.start).ok()?;
         self.page
-            .names
-            .get(from..usize::try_from(row.register.end).ok()?)
+            .key_bytes
+            .get(from..usize::try_from(record.record_key.end).ok()?)
     }
 
     /// Whether the page is used up.
-    pub(crate) fn exhausted(&self) -> bool {
-        self.at >= self.page.rows.len()
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.offset >= self.page.records.len()
     }
 
     /// The rows of the register at hand, and past them.
     pub(crate) fn group_end(&self) -> usize {
-        let Some(first) = self.page.rows.get(self.at) else {
-            return self.at;
+        let Some(first) = self.page.records.get(self.offset) else {
+            return self.offset;
         };
         let same = self
             .page
-            .rows
+            .records
             .iter()
-            .skip(self.at)
-            .take_while(|row| row.register == first.register);
-        self.at + same.count()
+            .skip(self.offset)
+            .take_while(|record| record.record_key == first.record_key);
+        self.offset + same.count()
     }
 }
 
 /// A cursor, and the place of a drive that is asked for its next page.
-type Ask = (usize, usize);
+type PageRequest = (usize, usize);
 
 /// A list that needs more pages than it thought asks for longer ones, up to so many rows.
-const GROWN_ROWS_MAX: usize = 1_000;
+const MAX_GROWN_PAGE_LEN: usize = 1_000;
 
-const TOO_FEW: Error = Error::Unavailable(Cause::ReadQuorum);
+const NO_READ_QUORUM: Error = Error::Unavailable(Cause::ReadQuorum);
 
 /// The merged scan of one set.
 pub(crate) struct SetScan {
     pub(crate) set: Arc<ErasureSet>,
     cursors: Vec<Cursor>,
     /// The cursors whose drive may have skipped names behind the register that was shown last.
-    skippers: Vec<usize>,
-    spare: Vec<usize>,
+    skipping_cursors: Vec<usize>,
+    spare_drives: Vec<usize>,
     scan: Scan,
 }
 
 /// A register with the rows of each drive, decided.
-pub(crate) struct Entry<T> {
-    pub(crate) register: Vec<u8>,
+pub(crate) struct ScanEntry<T> {
+    pub(crate) record_key: Vec<u8>,
     pub(crate) key: String,
-    pub(crate) listing: Listing<T>,
+    pub(crate) listing: ListDecision<T>,
 }
 
 impl SetScan {
-    pub(crate) async fn begin(set: &Arc<ErasureSet>, scan: Scan) -> Result<Self, Error> {
-        let votes = |place: &usize| {
-            let status = set.drives.get(*place).map(|drive| drive.status());
+    pub(crate) async fn start(set: &Arc<ErasureSet>, scan: Scan) -> Result<Self, Error> {
+        let is_voting = |drive_index: &usize| {
+            let status = set.drives.get(*drive_index).map(|drive| drive.status());
             matches!(
                 status,
                 Some(Status::Online | Status::ReadOnly | Status::Full)
             )
         };
-        let mut voters: Vec<usize> = (0..set.len()).filter(votes).collect();
-        let need = match left_out(Rule::ListByQuorum) {
+        let mut voters: Vec<usize> = (0..set.len()).filter(is_voting).collect();
+        let needed = match is_rule_disabled(ProtocolRule::ListByQuorum) {
             true => 1,
             false => set.standard.read_quorum(),
         };
-        if voters.len() < need {
-            return Err(TOO_FEW);
+        if voters.len() < needed {
+            return Err(NO_READ_QUORUM);
         }
-        set.laggards.put_last(&mut voters);
-        let mut spare = voters.split_off(need);
+        set.stragglers.sort_slow_last(&mut voters);
+        let mut spare_drives = voters.split_off(needed);
         // The last one is asked first.
-        spare.reverse();
+        spare_drives.reverse();
         let mut this = Self {
             set: Arc::clone(set),
             cursors: Vec::new(),
-            skippers: Vec::new(),
-            spare,
+            skipping_cursors: Vec::new(),
+            spare_drives,
             scan,
         };
         let start = this.scan.start.clone();
-        for place in voters {
+        for drive_index in voters {
             let page = ScanPage {
                 next: Some(start.clone()),
                 ..ScanPage::default()
             };
-            this.cursors.push(Cursor { place, page, at: 0 });
+            this.cursors.push(Cursor {
+                drive_index,
+                page,
+                offset: 0,
+            });
         }
         this.refill().await?;
         Ok(this)
@@ -118,102 +122,133 @@ impl SetScan {
     /// Fetches the next page of every cursor that is used up and not at its end.
     async fn refill(&mut self) -> Result<(), Error> {
         loop {
-            let due =
-                |(_, cursor): &(usize, &Cursor)| cursor.exhausted() && cursor.page.next.is_some();
+            let due = |(_, cursor): &(usize, &Cursor)| {
+                cursor.is_exhausted() && cursor.page.next.is_some()
+            };
             let due = self.cursors.iter().enumerate().filter(due);
-            let due: Vec<usize> = due.map(|(number, _)| number).collect();
+            let due: Vec<usize> = due.map(|(cursor_index, _)| cursor_index).collect();
             if due.is_empty() {
                 return Ok(());
             }
             self.fetch(due).await?;
-            let rows = self.scan.rows_max;
-            self.scan.rows_max = rows.saturating_mul(2).min(GROWN_ROWS_MAX).max(rows);
+            let page_len = self.scan.max_records;
+            self.scan.max_records = page_len
+                .saturating_mul(2)
+                .min(MAX_GROWN_PAGE_LEN)
+                .max(page_len);
         }
     }
 
     /// Fetches a page for each of these cursors. Where a drive fails, or has the rest wait for it, another one goes on
     /// from the same place.
     async fn fetch(&mut self, mut due: Vec<usize>) -> Result<(), Error> {
-        let place = |number: &usize| Some((*number, self.cursors.get(*number)?.place));
+        let to_request = |cursor_index: &usize| {
+            Some((*cursor_index, self.cursors.get(*cursor_index)?.drive_index))
+        };
         // Who was asked for which cursor, and has not answered.
-        let mut asked: Vec<Ask> = due.iter().filter_map(place).collect();
-        let mut running: FuturesUnordered<_> = asked.iter().map(|ask| self.page(*ask)).collect();
+        let mut in_flight: Vec<PageRequest> = due.iter().filter_map(to_request).collect();
+        let mut running: FuturesUnordered<_> = in_flight
+            .iter()
+            .map(|request| self.request_page(*request))
+            .collect();
         while let Some(first) = due.first().copied() {
-            let answer = match self.spare.is_empty() {
+            let response = match self.spare_drives.is_empty() {
                 true => Ok(running.next().await),
-                false => timeout(HEDGE_AFTER, running.next()).await,
+                false => timeout(HEDGE_DELAY, running.next()).await,
             };
-            let lacking = match answer {
-                Ok(None) => return Err(TOO_FEW),
+            let cursor_to_retry = match response {
+                Ok(None) => return Err(NO_READ_QUORUM),
                 // Another one was faster.
-                Ok(Some((ask, _))) if !asked.contains(&ask) => continue,
-                Ok(Some((ask, Ok(page)))) => {
-                    self.turn(&mut asked, ask, page);
-                    due.retain(|number| *number != ask.0);
+                Ok(Some((request, _))) if !in_flight.contains(&request) => continue,
+                Ok(Some((request, Ok(page)))) => {
+                    self.accept_page(&mut in_flight, request, page);
+                    due.retain(|cursor_index| *cursor_index != request.0);
                     continue;
                 }
-                Ok(Some(((number, place), Err(error)))) => {
-                    tracing::warn!(place, %error, "a drive dropped out of a list");
-                    asked.retain(|ask| *ask != (number, place));
-                    if left_out(Rule::ListAll) {
-                        self.turn(&mut asked, (number, place), ScanPage::default());
-                        due.retain(|other| *other != number);
+                Ok(Some(((cursor_index, to_request), Err(error)))) => {
+                    tracing::warn!(to_request, %error, "a drive dropped out of a list");
+                    in_flight.retain(|request| *request != (cursor_index, to_request));
+                    if is_rule_disabled(ProtocolRule::NoPartialListing) {
+                        self.accept_page(
+                            &mut in_flight,
+                            (cursor_index, to_request),
+                            ScanPage::default(),
+                        );
+                        due.retain(|other| *other != cursor_index);
                         continue;
                     }
-                    if asked.iter().any(|ask| ask.0 == number) {
+                    if in_flight.iter().any(|request| request.0 == cursor_index) {
                         continue;
                     }
-                    number
+                    cursor_index
                 }
                 Err(_) => {
                     due.rotate_left(1);
                     first
                 }
             };
-            let ask = (lacking, self.spare.pop().ok_or(TOO_FEW)?);
-            asked.push(ask);
-            running.push(self.page(ask));
+            let request = (
+                cursor_to_retry,
+                self.spare_drives.pop().ok_or(NO_READ_QUORUM)?,
+            );
+            in_flight.push(request);
+            running.push(self.request_page(request));
         }
         Ok(())
     }
 
     /// Asks a drive for the next page of a cursor.
-    fn page(
+    fn request_page(
         &self,
-        ask: Ask,
-    ) -> impl Future<Output = (Ask, Result<ScanPage, drive::Error>)> + use<> {
+        request: PageRequest,
+    ) -> impl Future<Output = (PageRequest, Result<ScanPage, drive::Error>)> + use<> {
         let next = self
             .cursors
-            .get(ask.0)
+            .get(request.0)
             .and_then(|cursor| cursor.page.next.clone());
         let scan = Scan {
             start: next.unwrap_or_default(),
             ..self.scan.clone()
         };
         let set = Arc::clone(&self.set);
-        async move { (ask, vote(&set, ask.1, scan).await) }
+        async move { (request, scan_voting_drive(&set, request.1, scan).await) }
     }
 
     /// A cursor has its next page, from that drive. The others that were asked for it may serve elsewhere.
-    fn turn(&mut self, asked: &mut Vec<Ask>, (number, place): Ask, page: ScanPage) {
-        if let Some(cursor) = self.cursors.get_mut(number) {
-            *cursor = Cursor { place, page, at: 0 };
+    fn accept_page(
+        &mut self,
+        in_flight: &mut Vec<PageRequest>,
+        (cursor_index, drive_index): PageRequest,
+        page: ScanPage,
+    ) {
+        if let Some(cursor) = self.cursors.get_mut(cursor_index) {
+            *cursor = Cursor {
+                drive_index,
+                page,
+                offset: 0,
+            };
         }
-        let same = asked.extract_if(.., |ask| ask.0 == number);
-        let same: Vec<usize> = same.map(|(_, place)| place).collect();
-        let before = same.iter().copied().take_while(|other| *other != place);
-        self.set.laggards.note(before.collect());
-        let others = same.into_iter().filter(|other| *other != place);
-        self.spare.splice(0..0, others);
+        let same = in_flight.extract_if(.., |request| request.0 == cursor_index);
+        let same: Vec<usize> = same.map(|(_, drive_index)| drive_index).collect();
+        let overtaken = same
+            .iter()
+            .copied()
+            .take_while(|other| *other != drive_index);
+        self.set.stragglers.mark_slow(overtaken.collect());
+        let others = same.into_iter().filter(|other| *other != drive_index);
+        self.spare_drives.splice(0..0, others);
     }
 
     /// Goes on from an index key, for every drive.
     pub(crate) async fn seek(&mut self, start: &[u8]) -> Result<(), Error> {
         for cursor in &mut self.cursors {
-            while cursor.register().is_some_and(|register| register < start) {
-                cursor.at = cursor.group_end();
+            while cursor
+                .record_key()
+                .is_some_and(|record_key| record_key < start)
+            {
+                cursor.offset = cursor.group_end();
             }
-            if cursor.exhausted() {
+            if cursor.is_exhausted() {
                 let next = cursor.page.next.as_deref();
                 if next.is_some_and(|next| next < start) {
                     cursor.page.next = Some(start.to_vec());
@@ -227,54 +262,70 @@ impl SetScan {
     /// skipped matters after all.
     pub(crate) async fn rewind(&mut self, start: &[u8]) -> Result<(), Error> {
         let cursors = self.cursors.iter_mut().enumerate();
-        for (_, cursor) in cursors.filter(|(number, _)| self.skippers.contains(number)) {
+        for (_, cursor) in
+            cursors.filter(|(cursor_index, _)| self.skipping_cursors.contains(cursor_index))
+        {
             cursor.page = ScanPage {
                 next: Some(start.to_vec()),
                 ..ScanPage::default()
             };
-            cursor.at = 0;
+            cursor.offset = 0;
         }
         self.refill().await
     }
 
     /// The next register, decided by rule 7. `None` at the end.
-    pub(crate) async fn next<V: View>(&mut self) -> Result<Option<Entry<V::Shown>>, Error> {
+    pub(crate) async fn next<V: ListView>(&mut self) -> Result<Option<ScanEntry<V::Item>>, Error> {
         self.refill().await?;
         let Some(first) = self
             .cursors
             .iter()
-            .filter_map(Cursor::register)
+            .filter_map(Cursor::record_key)
             .min()
             .map(<[u8]>::to_vec)
         else {
             return Ok(None);
         };
-        let key = key_of(&first).ok_or(Error::Damaged)?;
-        let mut answers = Vec::with_capacity(self.set.len());
-        answers.resize_with(self.set.len(), || None);
+        let key = object_key(&first).ok_or(Error::Damaged)?;
+        let mut responses = Vec::with_capacity(self.set.len());
+        responses.resize_with(self.set.len(), || None);
         for cursor in &self.cursors {
-            let here = cursor.register() == Some(first.as_slice());
-            let end = if here { cursor.group_end() } else { cursor.at };
-            let rows = cursor.page.rows.get(cursor.at..end).unwrap_or_default();
-            if let Some(answer) = answers.get_mut(cursor.place) {
-                *answer = Some(rows.iter().map(|row| (&row.head, row.settled)));
+            let has_key = cursor.record_key() == Some(first.as_slice());
+            let end = if has_key {
+                cursor.group_end()
+            } else {
+                cursor.offset
+            };
+            let records = cursor
+                .page
+                .records
+                .get(cursor.offset..end)
+                .unwrap_or_default();
+            if let Some(response) = responses.get_mut(cursor.drive_index) {
+                *response = Some(
+                    records
+                        .iter()
+                        .map(|record| (&record.header, record.committed)),
+                );
             }
         }
-        let listing = V::decide(self.set.len(), &answers);
-        drop(answers);
-        self.skippers.clear();
-        for (number, cursor) in self.cursors.iter_mut().enumerate() {
-            if cursor.register() == Some(first.as_slice()) {
+        let listing = V::decide(self.set.len(), &responses);
+        drop(responses);
+        self.skipping_cursors.clear();
+        for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
+            if cursor.record_key() == Some(first.as_slice()) {
                 // Settled or not: it may have become so while the drive looked.
-                let newest = cursor.page.rows.get(cursor.at);
-                let is_shown = newest.is_some_and(|row| self.scan.want.shows(&row.head));
-                self.skippers.extend(is_shown.then_some(number));
-                cursor.at = cursor.group_end();
+                let newest = cursor.page.records.get(cursor.offset);
+                let is_visible =
+                    newest.is_some_and(|record| self.scan.selector.is_listed(&record.header));
+                self.skipping_cursors
+                    .extend(is_visible.then_some(cursor_index));
+                cursor.offset = cursor.group_end();
             }
         }
         let key = key.to_owned();
-        Ok(Some(Entry {
-            register: first,
+        Ok(Some(ScanEntry {
+            record_key: first,
             key,
             listing,
         }))
@@ -282,18 +333,22 @@ impl SetScan {
 }
 
 /// A page that counts as a vote: a list may outlast the drive with which it began (way 5).
-async fn vote(set: &ErasureSet, place: usize, scan: Scan) -> Result<ScanPage, drive::Error> {
-    let drive = set.drives.get(place).ok_or(drive::Error::Missing)?;
-    let voice = set.voice(place);
+async fn scan_voting_drive(
+    set: &ErasureSet,
+    drive_index: usize,
+    scan: Scan,
+) -> Result<ScanPage, drive::Error> {
+    let drive = set.drives.get(drive_index).ok_or(drive::Error::Missing)?;
+    let role = set.quorum_role(drive_index);
     let page = drive.scan(scan).await?;
-    match set.is_vote(place, voice) {
+    match set.counts_toward_quorum(drive_index, role) {
         true => Ok(page),
         false => Err(drive::Error::Offline("it joins".into())),
     }
 }
 
-fn key_of(register: &[u8]) -> Option<&str> {
-    let name = register.get(Register::HEAD_LEN..)?;
+fn object_key(record_key: &[u8]) -> Option<&str> {
+    let name = record_key.get(RecordKey::PREFIX_LEN..)?;
     let end = name.iter().position(|byte| *byte == 0)?;
     std::str::from_utf8(name.get(..end)?).ok()
 }

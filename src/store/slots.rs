@@ -6,9 +6,9 @@ const WORDS: usize = 16;
 
 /// A set of slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Slots([u64; WORDS]);
+pub(crate) struct SlotMask([u64; WORDS]);
 
-impl Slots {
+impl SlotMask {
     /// How many bytes [`Slots::to_bytes`] makes.
     pub(crate) const LEN: usize = WORDS * 8;
 
@@ -24,8 +24,8 @@ impl Slots {
 
     /// The slots in either.
     pub(crate) fn or(mut self, other: Self) -> Self {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0) {
-            *mine |= theirs;
+        for (word, other_word) in self.0.iter_mut().zip(other.0) {
+            *word |= other_word;
         }
         self
     }
@@ -38,38 +38,38 @@ impl Slots {
 
     /// The slots in both.
     pub(crate) fn and(mut self, other: Self) -> Self {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0) {
-            *mine &= theirs;
+        for (word, other_word) in self.0.iter_mut().zip(other.0) {
+            *word &= other_word;
         }
         self
     }
 
     pub(crate) fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        for (place, word) in bytes.chunks_exact_mut(8).zip(self.0) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (chunk, word) in bytes.chunks_exact_mut(8).zip(self.0) {
+            chunk.copy_from_slice(&word.to_le_bytes());
         }
         bytes
     }
 
     pub(crate) fn from_bytes(bytes: [u8; Self::LEN]) -> Self {
         let mut slots = Self::default();
-        for (word, place) in slots.0.iter_mut().zip(bytes.as_chunks().0) {
-            *word = u64::from_le_bytes(*place);
+        for (word, chunk) in slots.0.iter_mut().zip(bytes.as_chunks().0) {
+            *word = u64::from_le_bytes(*chunk);
         }
         slots
     }
 }
 
-impl FromIterator<Slot> for Slots {
+impl FromIterator<Slot> for SlotMask {
     fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
-        let mut some = Self::default();
+        let mut mask = Self::default();
         for slot in slots {
-            if let Some(word) = some.0.get_mut(slot.index() / 64) {
+            if let Some(word) = mask.0.get_mut(slot.index() / 64) {
                 *word |= 1 << (slot.index() % 64);
             }
         }
-        some
+        mask
     }
 }
 
@@ -78,11 +78,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_are_there_only_once_the_last_one_is() {
-        let some: Slots = (0..Slot::COUNT - 1).map(Slot::new).collect();
-        let last: Slots = [Slot::new(Slot::COUNT - 1)].into_iter().collect();
-        assert!(!some.is_all() && some.or(last).is_all());
-        assert_eq!(some.and(last), Slots::default());
-        assert_eq!(Slots::from_bytes(some.to_bytes()), some);
+    fn is_all_requires_every_slot() {
+        let mask: SlotMask = (0..Slot::COUNT - 1).map(Slot::new).collect();
+        let last: SlotMask = [Slot::new(Slot::COUNT - 1)].into_iter().collect();
+        assert!(!mask.is_all() && mask.or(last).is_all());
+        assert_eq!(mask.and(last), SlotMask::default());
+        assert_eq!(SlotMask::from_bytes(mask.to_bytes()), mask);
     }
 }

@@ -5,41 +5,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{MetaWrite, Register, Settles, Status, Want};
+use crypto::{Envelope, VersionMac};
+use drive::{MetaWrite, RecordKey, Status, VersionSelector, WatermarkUpdate};
 use futures_util::future::{BoxFuture, join_all};
-use seal::{Binder, Envelope};
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, ObjectKey, Order, Slot, VersionId};
+use types::{BucketId, DeploymentId, Epoch, ObjectKey, SequenceNumber, Slot, VersionId};
 
-use crate::amend::Amendment;
+use crate::active_writes::{ActiveWrites, BucketWriteGuard};
 use crate::buffers::BufferPool;
-use crate::commit::Finisher;
+use crate::commit::BackgroundCommitter;
 use crate::counters::Counters;
-use crate::delete::{Delete, Deleted};
-use crate::errand::{Draft, Outcome, Work};
+use crate::delete::{DeleteOutput, DeleteParams};
 use crate::error::{Error, WriteError};
-use crate::expect::Expect;
-use crate::findings::Findings;
-use crate::gates::Gates;
-use crate::get::Found;
-use crate::heal::{Aim, Depth, Healed, heal};
-use crate::hints::Hint;
-use crate::holders::Holders;
+use crate::forward::UNEXPECTED_MESSAGE;
+use crate::get::StoredVersion;
+use crate::heal::{HealDepth, HealMode, KeyHealReport, heal};
+use crate::heal_queue::QueuedHeal;
+use crate::heal_scan::HealScan;
+use crate::key_locks::KeyLocks;
 use crate::list::{ListPage, ListRequest, list};
-use crate::md5::Md5Lanes;
-use crate::place::{Spot, home};
-use crate::pools::{Home, Pools};
-use crate::put::{Body, Change, Put, Written};
-use crate::set::{ErasureSet, SetConfig, Shared};
-use crate::travel::ODD;
+use crate::location::{KeyLocation, locate_record};
+use crate::md5::Md5Pool;
+use crate::messages::{ForwardedResponse, KeyOp, StagedVersion};
+use crate::metadata_update::MetadataUpdate;
+use crate::pools::{Pools, SlotPool};
+use crate::preconditions::Preconditions;
+use crate::put::{Body, PutOutput, PutParams, WriteParams};
+use crate::scan_coverage::ScanCoverage;
+use crate::set::{ErasureSet, SetConfig, SharedResources};
+use crate::transport::ForwardTransport;
 use crate::versions::{VersionsPage, VersionsRequest, list_versions};
-use crate::walk::Walk;
-use crate::writers::{BucketPass, Writers};
 
 /// How long heal waits after the holder of a register could not be reached.
-const HEAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often drives are told what is settled.
-const SETTLE_EVERY: Duration = Duration::from_millis(100);
+const WATERMARK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The object store of a node.
 pub struct Store {
@@ -48,11 +48,11 @@ pub struct Store {
     pub(crate) sets: Vec<Arc<ErasureSet>>,
     pub(crate) pools: Pools,
     /// Who changes or moves a key whose slot is on the move.
-    pub(crate) turns: Gates,
-    pub(crate) writers: Arc<Writers>,
-    pub(crate) holders: Arc<dyn Holders>,
+    pub(crate) migration_locks: KeyLocks,
+    pub(crate) active_writes: Arc<ActiveWrites>,
+    pub(crate) transport: Arc<dyn ForwardTransport>,
     /// What the recounts of this process found.
-    pub(crate) found: Arc<Findings>,
+    pub(crate) scan_coverage: Arc<ScanCoverage>,
     counters: Arc<Counters>,
 }
 
@@ -60,61 +60,70 @@ impl Store {
     /// A store on these sets, pool by pool, and the way to those of other processes that share them. Must
     /// be called within a tokio runtime: it finishes commits and settles orders in tasks of its own, until
     /// it is dropped. Until it is told more ([`Self::set_homes`]), all keys are in the first pool.
-    pub fn new(deployment: DeploymentId, sets: Vec<SetConfig>, holders: Arc<dyn Holders>) -> Self {
+    pub fn new(
+        deployment: DeploymentId,
+        sets: Vec<SetConfig>,
+        transport: Arc<dyn ForwardTransport>,
+    ) -> Self {
         let counters = Arc::new(Counters::default());
-        let shared = Shared {
+        let shared = SharedResources {
             buffers: BufferPool::new(),
-            md5: Arc::new(Md5Lanes::new()),
+            md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),
-            holders: Arc::clone(&holders),
+            transport: Arc::clone(&transport),
         };
-        let mut of_pool: BTreeMap<u16, usize> = BTreeMap::new();
+        let mut sets_per_pool: BTreeMap<u16, usize> = BTreeMap::new();
         let start = |(number, config): (usize, SetConfig)| {
             // Only commits in flight come here, and none begins while too few drives answer (rule 4).
-            let (collector, incoming) = tokio::sync::mpsc::unbounded_channel();
-            let within = of_pool.entry(config.pool).or_default();
-            let abroad = (usize::from(config.pool) << 16) | *within;
-            *within += 1;
-            let numbers = (number, abroad);
-            let set = Arc::new(ErasureSet::new(numbers, config, &shared, collector));
-            tokio::spawn(Finisher::new(incoming));
-            tokio::spawn(settle_for_ever(Arc::downgrade(&set)));
+            let (background_commits, incoming) = tokio::sync::mpsc::unbounded_channel();
+            let index_in_pool = sets_per_pool.entry(config.pool).or_default();
+            let global_id = (usize::from(config.pool) << 16) | *index_in_pool;
+            *index_in_pool += 1;
+            let numbers = (number, global_id);
+            let set = Arc::new(ErasureSet::new(
+                numbers,
+                config,
+                &shared,
+                background_commits,
+            ));
+            tokio::spawn(BackgroundCommitter::new(incoming));
+            tokio::spawn(run_watermark_loop(Arc::downgrade(&set)));
             set
         };
         let sets: Vec<_> = sets.into_iter().enumerate().map(start).collect();
         Self {
             deployment,
             pools: Pools::new(&sets),
-            turns: Gates::new(),
+            migration_locks: KeyLocks::new(),
             sets,
-            writers: Arc::default(),
-            holders,
-            found: Arc::default(),
+            active_writes: Arc::default(),
+            transport,
+            scan_coverage: Arc::default(),
             counters,
         }
     }
 
     /// Has encrypted versions bound and checked from now on. Told once, before any request.
-    pub fn bind_by(&self, binder: Binder) {
-        let binder = Arc::new(binder);
+    pub fn set_version_mac(&self, version_mac: VersionMac) {
+        let version_mac = Arc::new(version_mac);
         for set in &self.sets {
-            set.binder.get_or_init(|| Arc::clone(&binder));
+            set.version_mac.get_or_init(|| Arc::clone(&version_mac));
         }
     }
 
     /// Takes note of the home of each slot. It is told before any key lives there, and before the grants
     /// that come with a change of it.
-    pub fn set_homes(&self, homes: &[Home]) {
-        if !self.pools.set_homes(homes) {
+    pub fn set_slot_pools(&self, slot_pools: &[SlotPool]) {
+        if !self.pools.set_slot_pools(slot_pools) {
             return;
         }
-        let from = |slot: &Slot| self.pools.home(*slot).from;
+        let from = |slot: &Slot| self.pools.slot_pool(*slot).migrating_from;
         let slots = || (0..Slot::COUNT).map(Slot::new);
         for set in &self.sets {
-            *set.leaving.write() = slots()
+            *set.outgoing_slots.write() = slots()
                 .filter(|slot| from(slot) == Some(set.pool))
                 .collect();
-            *set.moving.write() = slots().filter(|slot| from(slot).is_some()).collect();
+            *set.migrating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
         }
     }
 
@@ -122,14 +131,14 @@ impl Store {
     /// nothing: all of the ledger's leases may be told again.
     pub fn grant(&self, slot: Slot, epoch: Epoch) {
         for set in &self.sets {
-            set.holder.grant(slot, epoch);
+            set.leaseholder.grant(slot, epoch);
         }
     }
 
     /// Another process holds a slot since then. An older lease of this one is given up.
-    pub fn elsewhere(&self, slot: Slot, epoch: Epoch) {
+    pub fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
         for set in &self.sets {
-            set.holder.elsewhere(slot, epoch);
+            set.leaseholder.observe_remote_grant(slot, epoch);
         }
     }
 
@@ -140,8 +149,8 @@ impl Store {
 
     /// Whether this process holds a slot, as far as it knows. If the ledger says so and this does not, a
     /// drive refused the lease: it needs a new grant.
-    pub fn holds(&self, slot: Slot) -> bool {
-        self.sets.iter().all(|set| set.holder.holds(slot))
+    pub fn holds_lease(&self, slot: Slot) -> bool {
+        self.sets.iter().all(|set| set.leaseholder.holds(slot))
     }
 
     /// What was counted since the start.
@@ -150,30 +159,31 @@ impl Store {
     }
 
     /// How many registers wait for heal, or are being healed.
-    pub fn hints(&self) -> usize {
-        self.sets.iter().map(|set| set.hints.len()).sum()
+    pub fn heal_queue_len(&self) -> usize {
+        self.sets.iter().map(|set| set.heal_queue.len()).sum()
     }
 
     /// Whether something is known to be amiss, whatever the last recount said, or not known to be whole.
-    pub fn is_amiss(&self) -> bool {
-        let amiss = |set: &Arc<ErasureSet>| set.hints.is_news() || set.away() > 0;
-        self.pools.used(&self.sets).iter().any(amiss) || !self.is_counted()
+    pub fn is_degraded(&self) -> bool {
+        let is_degraded =
+            |set: &Arc<ErasureSet>| set.heal_queue.has_pending_work() || set.offline_count() > 0;
+        self.pools.sets_in_use(&self.sets).iter().any(is_degraded) || !self.all_slots_verified()
     }
 
     /// Whether recounts found every slot whole that was granted to this process. What the holder before had
     /// noted for heal, or had in flight, may be amiss until then.
-    pub fn is_counted(&self) -> bool {
-        let used = self.pools.used(&self.sets);
-        used.iter().all(|set| set.holder.is_counted())
+    pub fn all_slots_verified(&self) -> bool {
+        let used = self.pools.sets_in_use(&self.sets);
+        used.iter().all(|set| set.leaseholder.all_slots_verified())
     }
 
     /// Whether anything can be in a pool. One that has not begun or was emptied has no part in how all are.
-    pub fn uses(&self, pool: u16) -> bool {
-        self.pools.map().is_used(pool)
+    pub fn is_pool_in_use(&self, pool: u16) -> bool {
+        self.pools.snapshot().is_used(pool)
     }
 
     /// New objects get these codes in all sets of a pool.
-    pub fn set_classes(&self, pool: u16, classes: placement::Classes) {
+    pub fn set_classes(&self, pool: u16, classes: placement::StorageClasses) {
         for set in &self.sets {
             if set.pool == pool {
                 *set.classes.write() = classes;
@@ -182,55 +192,61 @@ impl Store {
     }
 
     /// The codes of new objects in a pool.
-    pub fn classes(&self, pool: u16) -> Option<placement::Classes> {
+    pub fn classes(&self, pool: u16) -> Option<placement::StorageClasses> {
         let set = self.sets.iter().find(|set| set.pool == pool)?;
         Some(*set.classes.read())
     }
 
     /// Whether every set that is used has enough drives to write.
-    pub fn writable(&self) -> bool {
-        let takes = |set: &Arc<ErasureSet>| set.takes_objects(types::StorageClass::Standard);
-        self.pools.map().is_whole() && self.pools.used(&self.sets).iter().all(takes)
+    pub fn is_writable(&self) -> bool {
+        let accepts_writes =
+            |set: &Arc<ErasureSet>| set.can_write_objects(types::StorageClass::Standard);
+        self.pools.snapshot().has_all_pools()
+            && self
+                .pools
+                .sets_in_use(&self.sets)
+                .iter()
+                .all(accepts_writes)
     }
 
     /// Where an object is, as far as can be told without its holder.
-    pub(crate) async fn object(
+    pub(crate) async fn locate_object(
         &self,
         bucket: BucketId,
         key: &ObjectKey,
-    ) -> Result<(Spot, &Arc<ErasureSet>), Error> {
+    ) -> Result<(KeyLocation, &Arc<ErasureSet>), Error> {
         let location = placement::locate(self.deployment, bucket, key);
-        let spot = Spot::new(Register::object(bucket, key), &location, 0);
-        Ok((spot, self.dwelling(bucket, key, location).await?))
+        let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+        Ok((loc, self.probable_set(bucket, key, location).await?))
     }
 
     /// Announces a write into a bucket. The caller then looks whether the bucket still lives, and
     /// keeps the pass until its write is answered.
-    pub fn enter(&self, bucket: BucketId) -> BucketPass {
-        self.writers.enter(bucket)
+    pub fn start_bucket_write(&self, bucket: BucketId) -> BucketWriteGuard {
+        self.active_writes.start(bucket)
     }
 
     /// Fails if what a write expects of the current version does not hold now. It is for the write
     /// itself to decide; this may spare somebody a body in vain.
-    pub fn check<'a>(
+    pub fn check_preconditions<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        expect: &'a Expect,
+        preconditions: &'a Preconditions,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if *expect == Expect::Anything {
+            if *preconditions == Preconditions::Unconditional {
                 return Ok(());
             }
             let location = placement::locate(self.deployment, bucket, key);
-            let spot = &Spot::new(Register::object(bucket, key), &location, 0);
-            let current = self.anywhere(&location, |set| async move {
-                let found = set.look(spot, Want::Latest).await?;
-                found.map(|(head, _)| head).ok_or(Error::NoSuchKey)
+            let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+            let current = self.lookup_across_pools(&location, |set| async move {
+                let found = set.read_version(loc, VersionSelector::Latest).await?;
+                found.map(|(header, _)| header).ok_or(Error::NoSuchKey)
             });
             match current.await {
-                Ok(head) => expect.check(Some(&head)),
-                Err(Error::NoSuchKey) => expect.check(None),
+                Ok(header) => preconditions.check(Some(&header)),
+                Err(Error::NoSuchKey) => preconditions.check(None),
                 Err(error) => Err(error),
             }
         })
@@ -241,27 +257,27 @@ impl Store {
         &self,
         bucket: BucketId,
         key: &ObjectKey,
-        put: &Put,
+        put: &PutParams,
         body: &mut B,
-    ) -> Result<Written, WriteError<B::Error>> {
-        let (spot, set) = self.object(bucket, key).await?;
-        let (content, properties) = set.take_in(&spot, put.size, put.class, body).await?;
-        let change = Change {
+    ) -> Result<PutOutput, WriteError<B::Error>> {
+        let (loc, set) = self.locate_object(bucket, key).await?;
+        let (content, metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
+        let change = WriteParams {
             versioning: put.versioning,
-            expect: &put.expect,
+            preconditions: &put.preconditions,
             etag: content.etag,
             class: put.class,
-            now: body.ended().unwrap_or(put.now),
-            properties: &properties,
+            now: body.finished_at().unwrap_or(put.now),
+            metadata: &metadata,
         };
-        if let Some(_stay) = self.stay(set, spot.slot) {
-            let done = set.order(&spot, &change, &content).await;
-            if set.stands(spot.slot, &done) {
-                return Ok(done?);
+        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+            let result = set.commit_version(&loc, &change, &content).await;
+            if set.is_final_result(loc.slot, &result) {
+                return Ok(result?);
             }
         }
-        let work = Work::Order(Draft::new(&change, &content));
-        Ok(self.send(set, &spot, work).await?.written()?)
+        let op = KeyOp::Put(StagedVersion::new(&change, &content));
+        Ok(self.dispatch(set, &loc, op).await?.into_put_output()?)
     }
 
     /// Finds the current version of an object, or a named one.
@@ -270,11 +286,11 @@ impl Store {
         bucket: BucketId,
         key: &'a ObjectKey,
         version: Option<VersionId>,
-    ) -> BoxFuture<'a, Result<Found, Error>> {
+    ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let spot = Spot::new(Register::object(bucket, key), &location, 0);
-            self.anywhere(&location, |set| set.find(&spot, version))
+            let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+            self.lookup_across_pools(&location, |set| set.find(&loc, version))
                 .await
         })
     }
@@ -284,19 +300,22 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        delete: &'a Delete,
-    ) -> BoxFuture<'a, Result<Deleted, Error>> {
+        delete: &'a DeleteParams,
+    ) -> BoxFuture<'a, Result<DeleteOutput, Error>> {
         Box::pin(async move {
-            let (spot, set) = self.object(bucket, key).await?;
-            if let Some(_stay) = self.stay(set, spot.slot) {
-                let done = set.delete(&spot, delete).await;
-                if set.stands(spot.slot, &done) {
-                    return done;
+            let (loc, set) = self.locate_object(bucket, key).await?;
+            if let Some(_permit) = self.try_local_write(set, loc.slot) {
+                let result = set.delete(&loc, delete).await;
+                if set.is_final_result(loc.slot, &result) {
+                    return result;
                 }
             }
-            match self.send(set, &spot, Work::Delete(delete.clone())).await? {
-                Outcome::Deleted(deleted) => Ok(deleted),
-                _ => Err(ODD),
+            match self
+                .dispatch(set, &loc, KeyOp::Delete(delete.clone()))
+                .await?
+            {
+                ForwardedResponse::Deleted(deleted) => Ok(deleted),
+                _ => Err(UNEXPECTED_MESSAGE),
             }
         })
     }
@@ -310,7 +329,7 @@ impl Store {
         tags: Vec<(String, String)>,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
         Box::pin(async move {
-            self.amend(bucket, key, version, Amendment::Tags(tags))
+            self.update_metadata(bucket, key, version, MetadataUpdate::Tags(tags))
                 .await
         })
     }
@@ -325,9 +344,14 @@ impl Store {
         new: &'a Envelope,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.amend(bucket, key, Some(version), Amendment::envelope(old, new))
-                .await
-                .map(drop)
+            self.update_metadata(
+                bucket,
+                key,
+                Some(version),
+                MetadataUpdate::envelope(old, new),
+            )
+            .await
+            .map(drop)
         })
     }
 
@@ -336,45 +360,45 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        upload: Order,
+        upload: SequenceNumber,
         old: &'a Envelope,
         new: &'a Envelope,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (at, set) = self.upload_spot(bucket, key, upload).await?;
-            let work = Work::Amend(None, Amendment::envelope(old, new));
-            self.send(set, &at.upload, work).await.map(drop)
+            let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
+            let op = KeyOp::UpdateMetadata(None, MetadataUpdate::envelope(old, new));
+            self.dispatch(set, &upload_loc.upload, op).await.map(drop)
         })
     }
 
-    async fn amend(
+    async fn update_metadata(
         &self,
         bucket: BucketId,
         key: &ObjectKey,
         version: Option<VersionId>,
-        amendment: Amendment,
+        update: MetadataUpdate,
     ) -> Result<VersionId, Error> {
-        let (spot, set) = self.object(bucket, key).await?;
-        if let Some(_stay) = self.stay(set, spot.slot) {
-            let done = set.amend(&spot, version, &amendment).await;
-            if set.stands(spot.slot, &done) {
-                return done;
+        let (loc, set) = self.locate_object(bucket, key).await?;
+        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+            let result = set.update_metadata(&loc, version, &update).await;
+            if set.is_final_result(loc.slot, &result) {
+                return result;
             }
         }
         match self
-            .send(set, &spot, Work::Amend(version, amendment))
+            .dispatch(set, &loc, KeyOp::UpdateMetadata(version, update))
             .await?
         {
-            Outcome::Version(version) => Ok(version),
-            _ => Err(ODD),
+            ForwardedResponse::Version(version) => Ok(version),
+            _ => Err(UNEXPECTED_MESSAGE),
         }
     }
 
     /// Lists current objects.
     pub fn list<'a>(&'a self, request: &'a ListRequest) -> BoxFuture<'a, Result<ListPage, Error>> {
         Box::pin(async move {
-            self.everywhere(|sets| async move {
-                list(&sets, &self.finder(request.bucket), request).await
+            self.list_across_pools(|sets| async move {
+                list(&sets, &self.key_locator(request.bucket), request).await
             })
             .await
         })
@@ -386,8 +410,8 @@ impl Store {
         request: &'a VersionsRequest,
     ) -> BoxFuture<'a, Result<VersionsPage, Error>> {
         Box::pin(async move {
-            self.everywhere(|sets| async move {
-                list_versions(&sets, &self.finder(request.keys.bucket), request).await
+            self.list_across_pools(|sets| async move {
+                list_versions(&sets, &self.key_locator(request.keys.bucket), request).await
             })
             .await
         })
@@ -398,70 +422,77 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        depth: Depth,
-    ) -> BoxFuture<'a, Result<Healed, Error>> {
+        depth: HealDepth,
+    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
         Box::pin(async move {
-            let (spot, set) = self.object(bucket, key).await?;
-            heal_anywhere(set, &spot, depth, Aim::Mend).await
+            let (loc, set) = self.locate_object(bucket, key).await?;
+            heal_on_leaseholder(set, &loc, depth, HealMode::Repair).await
         })
     }
 
     /// Says what [`Self::heal`] would find, and mends nothing.
-    pub fn examine<'a>(
+    pub fn heal_dry_run<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        depth: Depth,
-    ) -> BoxFuture<'a, Result<Healed, Error>> {
+        depth: HealDepth,
+    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
         Box::pin(async move {
-            let (spot, set) = self.object(bucket, key).await?;
-            heal_anywhere(set, &spot, depth, Aim::Count).await
+            let (loc, set) = self.locate_object(bucket, key).await?;
+            heal_on_leaseholder(set, &loc, depth, HealMode::DryRun).await
         })
     }
 
     /// Waits until reads or writes have noted something for heal.
-    pub fn hinted(&self) -> BoxFuture<'_, ()> {
+    pub fn wait_for_heal_work(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let waits = |set: &Arc<ErasureSet>| set.hints.any_waits() || set.fragile.any_urgent();
-            while !self.sets.iter().any(waits) {
-                let news = self.sets.iter().map(|set| Box::pin(set.hints.news()));
-                futures_util::future::select_all(news).await;
+            let has_work = |set: &Arc<ErasureSet>| {
+                set.heal_queue.has_queued() || set.under_replicated.any_urgent()
+            };
+            while !self.sets.iter().any(has_work) {
+                let notifications = self
+                    .sets
+                    .iter()
+                    .map(|set| Box::pin(set.heal_queue.notified()));
+                futures_util::future::select_all(notifications).await;
             }
         })
     }
 
     /// Heals one register that was noted; `None` if there is none. What cannot be made whole now
     /// is left to a recount.
-    pub fn heal_next(&self) -> BoxFuture<'_, Option<Result<Healed, Error>>> {
+    pub fn heal_next(&self) -> BoxFuture<'_, Option<Result<KeyHealReport, Error>>> {
         Box::pin(async move {
             for set in &self.sets {
-                if let Some((register, slot)) = set.fragile.take_urgent() {
-                    return Some(heal_noted(set, &register, slot, Depth::Rows).await);
+                if let Some((record_key, slot)) = set.under_replicated.take_urgent() {
+                    return Some(heal_queued(set, &record_key, slot, HealDepth::Records).await);
                 }
             }
             for set in &self.sets {
-                while let Some((hint, depth)) = set.hints.take() {
-                    let Hint { register, slot, .. } = &hint;
+                while let Some((hint, depth)) = set.heal_queue.pop() {
+                    let QueuedHeal {
+                        record_key, slot, ..
+                    } = &hint;
                     // A drive that is away lacks a row, and will lack it until it is back.
-                    if depth == Depth::Rows && set.away() > 0 {
-                        set.hints.give_up();
+                    if depth == HealDepth::Records && set.offline_count() > 0 {
+                        set.heal_queue.request_scan();
                         continue;
                     }
-                    let healed = heal_noted(set, register, *slot, depth).await;
-                    let is_others = !set.holder.holds(*slot);
-                    if is_others && depth == Depth::Shards {
-                        set.passed_on(register, &healed);
+                    let report = heal_queued(set, record_key, *slot, depth).await;
+                    let is_remote = !set.leaseholder.holds(*slot);
+                    if is_remote && depth == HealDepth::Shards {
+                        set.record_remote_heal_result(record_key, &report);
                     }
-                    match &healed {
-                        Ok(healed) if healed.clean => {}
-                        Err(error) if is_others && *error != Error::Damaged => {
+                    match &report {
+                        Ok(report) if report.clean => {}
+                        Err(error) if is_remote && *error != Error::Damaged => {
                             // A recount here would not look at it.
-                            tokio::time::sleep(HEAL_AGAIN_AFTER).await;
-                            set.hints.note(register, *slot, depth);
+                            tokio::time::sleep(HEAL_RETRY_DELAY).await;
+                            set.heal_queue.push(record_key, *slot, depth);
                         }
-                        _ => set.hints.give_up(),
+                        _ => set.heal_queue.request_scan(),
                     }
-                    return Some(healed);
+                    return Some(report);
                 }
             }
             None
@@ -470,38 +501,44 @@ impl Store {
 
     /// Whether something may be amiss that only a recount finds; forgets what was noted of it. A slot that
     /// was granted needs one, and a drive that joins until it votes.
-    pub fn take_recount_due(&self) -> bool {
-        let lost = self.sets.iter().filter(|set| set.hints.take_overflow());
-        let used = self.pools.used(&self.sets);
-        let lost = lost.count() > 0 || used.iter().any(|set| set.holder.is_count_due());
+    pub fn take_heal_scan_due(&self) -> bool {
+        let due = self
+            .sets
+            .iter()
+            .filter(|set| set.heal_queue.take_scan_request());
+        let used = self.pools.sets_in_use(&self.sets);
+        let due = due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due());
         let mut drives = self.sets.iter().flat_map(|set| &set.drives);
-        lost || drives.any(|drive| drive.status() == Status::Joining)
+        due || drives.any(|drive| drive.status() == Status::Rebuilding)
     }
 
     /// How many drives answer nothing.
-    pub fn away(&self) -> usize {
-        self.sets.iter().map(|set| set.away()).sum()
+    pub fn offline_drive_count(&self) -> usize {
+        self.sets.iter().map(|set| set.offline_count()).sum()
     }
 
     /// The keys that clients change through this process, or wait to change, and for how long they have done so.
-    pub fn busy(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
-        let busy = self.sets.iter().flat_map(|set| set.holder.in_hands());
-        let key = |(register, since): (Arc<Register>, Instant)| {
-            let (bucket, key, _) = home(self.deployment, &register)?;
+    pub fn locked_keys(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
+        let locked = self
+            .sets
+            .iter()
+            .flat_map(|set| set.leaseholder.client_locks());
+        let key = |(record_key, since): (Arc<RecordKey>, Instant)| {
+            let (bucket, key, _) = locate_record(self.deployment, &record_key)?;
             Some((bucket, key, since.elapsed()))
         };
-        busy.filter_map(key).collect()
+        locked.filter_map(key).collect()
     }
 
     /// How far the logs of all drives are, together: as long as it stays, nothing was written.
-    pub fn written(&self) -> u64 {
+    pub fn log_position_sum(&self) -> u64 {
         let drives = self.sets.iter().flat_map(|set| &set.drives);
-        let positions = drives.map(|drive| drive.positions().0);
+        let positions = drives.map(|drive| drive.log_positions().0);
         positions.fold(0, u64::wrapping_add)
     }
 
     /// Keeps a few bytes on the drives, for whoever starts next. Not for what must not be lost.
-    pub fn keep(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {
+    pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let write = MetaWrite {
                 key: Bytes::from_static(name.as_bytes()),
@@ -511,22 +548,22 @@ impl Store {
             let drives = self.sets.iter().flat_map(|set| &set.drives);
             let drives = drives.filter(|drive| drive.status() != Status::Full);
             let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
-            for failed in join_all(replies).await.into_iter().filter_map(Result::err) {
-                tracing::debug!(name, %failed, "not kept on a drive");
+            for error in join_all(replies).await.into_iter().filter_map(Result::err) {
+                tracing::debug!(name, %error, "not kept on a drive");
             }
         })
     }
 
     /// What was kept last, as any drive tells.
-    pub fn kept(&self, name: &'static str) -> BoxFuture<'_, Option<Vec<u8>>> {
+    pub fn load_checkpoint(&self, name: &'static str) -> BoxFuture<'_, Option<Vec<u8>>> {
         Box::pin(async move {
-            let values = self.kept_by_each(name).await;
+            let values = self.load_checkpoint_copies(name).await;
             values.first().map(|value| value.to_vec())
         })
     }
 
     /// What each drive of this node tells that has something of that name.
-    pub(crate) async fn kept_by_each(&self, name: &'static str) -> Vec<Bytes> {
+    pub(crate) async fn load_checkpoint_copies(&self, name: &'static str) -> Vec<Bytes> {
         let mut values = Vec::new();
         for drive in self.sets.iter().flat_map(|set| &set.drives) {
             let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
@@ -538,20 +575,20 @@ impl Store {
 
     /// Tells drives what is settled, so that none forgets it when it closes: what is not settled
     /// needs a write quorum of drives to be read.
-    pub fn settle(&self) {
-        self.sets.iter().for_each(|set| settle(set));
+    pub fn flush_watermarks(&self) {
+        self.sets.iter().for_each(|set| send_watermarks(set));
     }
 
     /// A walk over everything stored in the slots that this process holds, which heals what it finds: a
     /// recount with [`Depth::Rows`], a scrub with [`Depth::Shards`]. From the beginning, or from an
     /// earlier walk's position.
-    pub fn walk(&self, depth: Depth, position: Option<&[u8]>) -> Walk {
-        let used = self.pools.used(&self.sets);
+    pub fn heal_scan(&self, depth: HealDepth, position: Option<&[u8]>) -> HealScan {
+        let used = self.pools.sets_in_use(&self.sets);
         let needed = used.iter().map(|set| set.number).collect();
-        Walk::new(
+        HealScan::new(
             self.deployment,
             (&self.sets, needed),
-            &self.found,
+            &self.scan_coverage,
             depth,
             position,
         )
@@ -559,63 +596,65 @@ impl Store {
 }
 
 /// Has a register healed by the holder of its slot.
-async fn heal_anywhere(
+async fn heal_on_leaseholder(
     set: &Arc<ErasureSet>,
-    spot: &Spot,
-    depth: Depth,
-    aim: Aim,
-) -> Result<Healed, Error> {
-    if set.holder.holds(spot.slot) {
-        let done = heal(set, &spot.register, spot.slot, depth, aim).await;
-        if set.stands(spot.slot, &done) {
-            return done;
+    loc: &KeyLocation,
+    depth: HealDepth,
+    mode: HealMode,
+) -> Result<KeyHealReport, Error> {
+    if set.leaseholder.holds(loc.slot) {
+        let result = heal(set, &loc.record_key, loc.slot, depth, mode).await;
+        if set.is_final_result(loc.slot, &result) {
+            return result;
         }
     }
-    let work = match aim {
-        Aim::Mend => Work::Heal(depth),
-        Aim::Count => Work::Examine(depth),
+    let op = match mode {
+        HealMode::Repair => KeyOp::Heal(depth),
+        HealMode::DryRun => KeyOp::HealDryRun(depth),
     };
-    match set.send(spot, work).await? {
-        Outcome::Healed(healed) => Ok(healed),
-        _ => Err(ODD),
+    match set.dispatch(loc, op).await? {
+        ForwardedResponse::Healed(report) => Ok(report),
+        _ => Err(UNEXPECTED_MESSAGE),
     }
 }
 
 /// Heals a register that this process has noted, whoever holds its slot by now.
-async fn heal_noted(
+async fn heal_queued(
     set: &Arc<ErasureSet>,
-    register: &Arc<Register>,
+    record_key: &Arc<RecordKey>,
     slot: Slot,
-    depth: Depth,
-) -> Result<Healed, Error> {
-    let spot = Spot::bare(Arc::clone(register), slot);
-    let heal = heal_anywhere(set, &spot, depth, Aim::Mend);
-    set.fragile.watch((register, set.len()), heal).await
+    depth: HealDepth,
+) -> Result<KeyHealReport, Error> {
+    let loc = KeyLocation::without_rotation(Arc::clone(record_key), slot);
+    let heal = heal_on_leaseholder(set, &loc, depth, HealMode::Repair);
+    set.under_replicated
+        .track_heal((record_key, set.len()), heal)
+        .await
 }
 
 /// Tells drives what is settled, as long as the set lives.
-async fn settle_for_ever(set: std::sync::Weak<ErasureSet>) {
-    let mut ticks = tokio::time::interval(SETTLE_EVERY);
+async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
+    let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(set) = set.upgrade() else { return };
-        settle(&set);
+        send_watermarks(&set);
     }
 }
 
 /// Tells drives what became settled since they were last told.
-fn settle(set: &ErasureSet) {
-    let marks = set.holder.take_marks();
-    if marks.is_empty() {
+fn send_watermarks(set: &ErasureSet) {
+    let watermarks = set.leaseholder.take_watermarks();
+    if watermarks.is_empty() {
         return;
     }
-    let settles = Settles {
-        marks,
+    let settles = WatermarkUpdate {
+        watermarks,
         floors: Vec::new(),
-        peers: set.positions(),
+        peer_positions: set.log_positions(),
     };
     for drive in &set.drives {
-        drive.settle(settles.clone());
+        drive.mark_committed(settles.clone());
     }
 }

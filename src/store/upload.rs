@@ -17,28 +17,31 @@
 
 use std::sync::Arc;
 
-use drive::Want;
+use drive::VersionSelector;
 use futures_util::future::BoxFuture;
-use quorum::Places;
-use types::{BucketId, Head, Kind, ObjectKey, Order, Placed, StorageClass, Timestamp, VersionId};
+use quorum::DriveMask;
+use types::{
+    BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, StorageClass,
+    Timestamp, VersionId,
+};
 
-use crate::decide::{UNDECIDABLE, Voices, decide, decide_presuming};
-use crate::errand::{Outcome, Work};
 use crate::error::Error;
-use crate::gates::Pass;
-use crate::holder::Lease;
-use crate::place::UploadSpot;
-use crate::properties::Properties;
+use crate::forward::UNEXPECTED_MESSAGE;
+use crate::key_locks::KeyGuard;
+use crate::leaseholder::Lease;
+use crate::location::UploadLocation;
+use crate::messages::{ForwardedResponse, KeyOp};
+use crate::metadata::ObjectMetadata;
+use crate::part_cleanup::{ReferencedParts, clean_up_parts};
+use crate::recovery::{UNDECIDABLE, WaitFor, recover_key, recover_key_presuming};
 use crate::set::ErasureSet;
 use crate::store::Store;
-use crate::sweep::{Listed, sweep};
-use crate::travel::ODD;
 
 /// The beginning of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewUpload {
     /// What the object keeps: headers, metadata, tags, and the checksum that parts bring.
-    pub properties: Properties,
+    pub metadata: ObjectMetadata,
     /// The object's storage class.
     pub class: StorageClass,
     /// Now, for people.
@@ -49,41 +52,41 @@ pub struct NewUpload {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
     /// Its head: when it began, and its storage class.
-    pub head: Head,
+    pub header: RecordHeader,
     /// What was said when it began.
-    pub properties: Properties,
+    pub metadata: ObjectMetadata,
 }
 
 /// How an upload stands, as its holder finds it.
-pub(crate) enum Standing {
+pub(crate) enum UploadState {
     /// It takes parts.
-    Open(Touched),
+    Open(ResolvedUpload),
     /// It became an object; only its end was not noted.
-    Completed(Touched),
+    Completed(ResolvedUpload),
     /// There is none, or none any more.
-    Gone,
+    NotFound,
 }
 
 /// An upload that was found, and by what right. All that follows from its standing is done by the
 /// same: in between it could be given up.
 #[derive(Clone)]
-pub(crate) struct Touched {
+pub(crate) struct ResolvedUpload {
     pub(crate) upload: Upload,
     pub(crate) lease: Lease,
 }
 
 impl Store {
     /// Where an upload is, as far as can be told without its holder: with its key.
-    pub(crate) fn upload_spot<'a>(
+    pub(crate) fn locate_upload<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        id: Order,
-    ) -> BoxFuture<'a, Result<(UploadSpot, &'a Arc<ErasureSet>), Error>> {
+        id: SequenceNumber,
+    ) -> BoxFuture<'a, Result<(UploadLocation, &'a Arc<ErasureSet>), Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let set = self.dwelling(bucket, key, location).await?;
-            Ok((UploadSpot::new(bucket, key, location, id), set))
+            let set = self.probable_set(bucket, key, location).await?;
+            Ok((UploadLocation::new(bucket, key, location, id), set))
         })
     }
 
@@ -92,75 +95,82 @@ impl Store {
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        new: &'a NewUpload,
-    ) -> BoxFuture<'a, Result<Order, Error>> {
+        params: &'a NewUpload,
+    ) -> BoxFuture<'a, Result<SequenceNumber, Error>> {
         Box::pin(async move {
-            let (nowhere, set) = self.upload_spot(bucket, key, Order::ZERO).await?;
-            let slot = nowhere.object.slot;
-            if let Some(_stay) = self.stay(set, slot) {
-                let done = set.begin_upload(&nowhere, new).await;
-                if set.stands(slot, &done) {
-                    return done;
+            let (placeholder, set) = self
+                .locate_upload(bucket, key, SequenceNumber::ZERO)
+                .await?;
+            let slot = placeholder.object.slot;
+            if let Some(_permit) = self.try_local_write(set, slot) {
+                let result = set.create_upload(&placeholder, params).await;
+                if set.is_final_result(slot, &result) {
+                    return result;
                 }
             }
-            let work = Work::Begin(Box::new(new.clone()));
-            match self.send(set, &nowhere.object, work).await? {
-                Outcome::Upload(id) => Ok(id),
-                _ => Err(ODD),
+            let op = KeyOp::CreateUpload(Box::new(params.clone()));
+            match self.dispatch(set, &placeholder.object, op).await? {
+                ForwardedResponse::Upload(id) => Ok(id),
+                _ => Err(UNEXPECTED_MESSAGE),
             }
         })
     }
 
     /// An upload, as any node sees it.
-    pub fn upload<'a>(
+    pub fn find_upload<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        id: Order,
+        id: SequenceNumber,
     ) -> BoxFuture<'a, Result<Upload, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let at = &UploadSpot::new(bucket, key, location, id);
-            self.anywhere(&location, |set| async move {
-                let found = set.look(&at.upload, Want::Latest).await?;
-                let (head, asked) = found.ok_or(Error::NoSuchUpload)?;
-                let row = set.row(&at.upload, &head, &asked).await?;
-                let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-                Ok(Upload { head, properties })
+            let upload_loc = &UploadLocation::new(bucket, key, location, id);
+            self.lookup_across_pools(&location, |set| async move {
+                let found = set
+                    .read_version(&upload_loc.upload, VersionSelector::Latest)
+                    .await?;
+                let (header, responses) = found.ok_or(Error::NoSuchUpload)?;
+                let record = set
+                    .load_record(&upload_loc.upload, &header, &responses)
+                    .await?;
+                let metadata =
+                    ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+                Ok(Upload { header, metadata })
             })
             .await
         })
     }
 
     /// Gives an upload up. Its parts are gone soon after.
-    pub fn abort<'a>(
+    pub fn abort_upload<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-        id: Order,
+        id: SequenceNumber,
         now: Timestamp,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (at, set) = self.upload_spot(bucket, key, id).await?;
-            self.abort_in(set, &at, now).await
+            let (upload_loc, set) = self.locate_upload(bucket, key, id).await?;
+            self.abort_upload_in(set, &upload_loc, now).await
         })
     }
 
     /// Has an upload that is in this set given up by its holder.
-    pub(crate) async fn abort_in(
+    pub(crate) async fn abort_upload_in(
         &self,
         set: &Arc<ErasureSet>,
-        at: &UploadSpot,
+        upload_loc: &UploadLocation,
         now: Timestamp,
     ) -> Result<(), Error> {
-        let slot = at.upload.slot;
-        if let Some(_stay) = self.stay(set, slot) {
-            let done = set.give_up(at, now).await;
-            if set.stands(slot, &done) {
-                return done;
+        let slot = upload_loc.upload.slot;
+        if let Some(_permit) = self.try_local_write(set, slot) {
+            let result = set.abort_upload(upload_loc, now).await;
+            if set.is_final_result(slot, &result) {
+                return result;
             }
         }
-        self.send(set, &at.upload, Work::GiveUp(now))
+        self.dispatch(set, &upload_loc.upload, KeyOp::AbortUpload(now))
             .await
             .map(drop)
     }
@@ -168,136 +178,177 @@ impl Store {
 
 impl Upload {
     /// What an object may list of its parts: nothing, unless its completion was ever begun.
-    fn listed(&self) -> Listed {
-        match self.properties.upload {
-            None => Listed::Nothing,
-            Some(_) => Listed::Ask,
+    fn referenced_parts(&self) -> ReferencedParts {
+        match self.metadata.upload {
+            None => ReferencedParts::Nothing,
+            Some(_) => ReferencedParts::Unknown,
         }
     }
 }
 
 impl ErasureSet {
     /// Begins an upload of the object at that spot, whose own id does not matter.
-    pub(crate) async fn begin_upload(
+    pub(crate) async fn create_upload(
         self: &Arc<Self>,
-        nowhere: &UploadSpot,
-        new: &NewUpload,
-    ) -> Result<Order, Error> {
-        let lease = self.holder.lease(nowhere.upload.slot)?;
-        let (object, null, none) = (Kind::Object, VersionId::Null, Order::ZERO);
-        let mut head = self.bare(object, null, none, none, new.now);
-        head.class = new.class;
+        placeholder: &UploadLocation,
+        params: &NewUpload,
+    ) -> Result<SequenceNumber, Error> {
+        let lease = self.leaseholder.lease(placeholder.upload.slot)?;
+        let (object, null, zero) = (RecordKind::Object, VersionId::Null, SequenceNumber::ZERO);
+        let mut header = self.shardless_header(object, null, zero, zero, params.now);
+        header.class = params.class;
         // An order that is issued and never sent would hold back all settle marks of its slot.
-        self.may_begin(&head, Places::all(self.len()))?;
-        let id = self.holder.issue(lease)?;
-        (head.born, head.order) = (id, id);
-        let at = nowhere.with_id(id);
-        let pass = self.holder.enter(&at.upload.register).await?;
-        let properties = &new.properties;
-        self.put_row(&at.upload, pass, lease, head, properties)
+        self.check_committable(&header, DriveMask::all(self.len()))?;
+        let id = self.leaseholder.next_seq(lease)?;
+        (header.created_seq, header.seq) = (id, id);
+        let upload_loc = placeholder.with_id(id);
+        let guard = self.leaseholder.lock(&upload_loc.upload.record_key).await?;
+        let metadata = &params.metadata;
+        self.commit_shardless(&upload_loc.upload, guard, lease, header, metadata)
             .await?;
         Ok(id)
     }
 
     /// Gives an upload up.
-    pub(crate) async fn give_up(
+    pub(crate) async fn abort_upload(
         self: &Arc<Self>,
-        at: &UploadSpot,
+        upload_loc: &UploadLocation,
         now: Timestamp,
     ) -> Result<(), Error> {
-        let pass = self.holder.enter(&at.upload.register).await?;
-        let standing = match self.standing_with(at, &pass, Voices::All).await {
-            Err(Error::Damaged) => self.standing_without_metadata(at, &pass).await?,
-            standing => standing?,
+        let guard = self.leaseholder.lock(&upload_loc.upload.record_key).await?;
+        let state = match self
+            .upload_state_with(upload_loc, &guard, WaitFor::All)
+            .await
+        {
+            Err(Error::Damaged) => {
+                self.upload_state_without_metadata(upload_loc, &guard)
+                    .await?
+            }
+            state => state?,
         };
-        match standing {
-            Standing::Gone => Err(Error::NoSuchUpload),
-            Standing::Completed(touched) => {
-                end(self, at, pass, &touched, Listed::Ask, now).await?;
+        match state {
+            UploadState::NotFound => Err(Error::NoSuchUpload),
+            UploadState::Completed(resolved) => {
+                close_upload(
+                    self,
+                    upload_loc,
+                    guard,
+                    &resolved,
+                    ReferencedParts::Unknown,
+                    now,
+                )
+                .await?;
                 Err(Error::NoSuchUpload)
             }
-            Standing::Open(touched) => {
-                let listed = touched.upload.listed();
-                end(self, at, pass, &touched, listed, now).await
+            UploadState::Open(resolved) => {
+                let referenced = resolved.upload.referenced_parts();
+                close_upload(self, upload_loc, guard, &resolved, referenced, now).await
             }
         }
     }
 
     /// Returns the state in which an upload is aborted if its metadata, or its object's, is
     /// damaged. It may have been completed, so parts that an object could refer to are kept.
-    async fn standing_without_metadata(
+    async fn upload_state_without_metadata(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: &Pass,
-    ) -> Result<Standing, Error> {
-        let spot = &at.upload;
-        let decided = decide(self, pass, &spot.register, spot.slot, Want::Latest).await?;
-        let head = decided.history.current().ok_or(Error::NoSuchUpload)?.head;
-        let properties = Properties {
-            upload: Some(at.id),
-            ..Properties::default()
+        upload_loc: &UploadLocation,
+        guard: &KeyGuard,
+    ) -> Result<UploadState, Error> {
+        let loc = &upload_loc.upload;
+        let recovered = recover_key(
+            self,
+            guard,
+            &loc.record_key,
+            loc.slot,
+            VersionSelector::Latest,
+        )
+        .await?;
+        let header = recovered
+            .history
+            .current()
+            .ok_or(Error::NoSuchUpload)?
+            .header;
+        let metadata = ObjectMetadata {
+            upload: Some(upload_loc.id),
+            ..ObjectMetadata::default()
         };
-        Ok(Standing::Open(Touched {
-            upload: Upload { head, properties },
-            lease: decided.lease,
+        Ok(UploadState::Open(ResolvedUpload {
+            upload: Upload { header, metadata },
+            lease: recovered.lease,
         }))
     }
 
     /// How an upload stands. `pass` is the right to change it.
-    pub(crate) async fn standing(
+    pub(crate) async fn upload_state(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: &Pass,
-    ) -> Result<Standing, Error> {
-        self.standing_with(at, pass, Voices::Quorum).await
+        upload_loc: &UploadLocation,
+        guard: &KeyGuard,
+    ) -> Result<UploadState, Error> {
+        self.upload_state_with(upload_loc, guard, WaitFor::Quorum)
+            .await
     }
 
     /// The same, with what these voices say of the object if its completion was begun.
-    pub(crate) async fn standing_with(
+    pub(crate) async fn upload_state_with(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        pass: &Pass,
-        voices: Voices,
-    ) -> Result<Standing, Error> {
-        let spot = &at.upload;
-        let decided = decide(self, pass, &spot.register, spot.slot, Want::Latest).await?;
-        let Some(head) = decided.history.current().map(|current| current.head) else {
-            return Ok(Standing::Gone);
+        upload_loc: &UploadLocation,
+        guard: &KeyGuard,
+        wait_for: WaitFor,
+    ) -> Result<UploadState, Error> {
+        let loc = &upload_loc.upload;
+        let recovered = recover_key(
+            self,
+            guard,
+            &loc.record_key,
+            loc.slot,
+            VersionSelector::Latest,
+        )
+        .await?;
+        let Some(header) = recovered.history.current().map(|current| current.header) else {
+            return Ok(UploadState::NotFound);
         };
-        let row = self.row(spot, &head, &decided.asked).await?;
-        let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-        let marked = properties.upload.is_some();
-        let touched = Touched {
-            upload: Upload { head, properties },
-            lease: decided.lease,
+        let record = self.load_record(loc, &header, &recovered.responses).await?;
+        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let is_completing = metadata.upload.is_some();
+        let resolved = ResolvedUpload {
+            upload: Upload { header, metadata },
+            lease: recovered.lease,
         };
-        if marked && self.completed(at, voices).await?.is_some() {
-            return Ok(Standing::Completed(touched));
+        if is_completing
+            && self
+                .completed_version(upload_loc, wait_for)
+                .await?
+                .is_some()
+        {
+            return Ok(UploadState::Completed(resolved));
         }
-        Ok(Standing::Open(touched))
+        Ok(UploadState::Open(resolved))
     }
 
     /// The version that an upload became.
-    pub(crate) async fn completed(
+    pub(crate) async fn completed_version(
         self: &Arc<Self>,
-        at: &UploadSpot,
-        voices: Voices,
-    ) -> Result<Option<(Head, Properties)>, Error> {
-        let spot = &at.object;
-        let pass = self.holder.enter(&spot.register).await?;
-        let (register, want) = (&spot.register, Want::All);
-        let decided = decide_presuming(self, &pass, register, spot.slot, want, voices).await?;
-        for version in &decided.history.versions {
-            if version.head.placed != Placed::Parts {
+        upload_loc: &UploadLocation,
+        wait_for: WaitFor,
+    ) -> Result<Option<(RecordHeader, ObjectMetadata)>, Error> {
+        let loc = &upload_loc.object;
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let (record_key, selector) = (&loc.record_key, VersionSelector::All);
+        let recovered =
+            recover_key_presuming(self, &guard, record_key, loc.slot, selector, wait_for).await?;
+        for version in &recovered.history.versions {
+            if version.header.location != DataLocation::Parts {
                 continue;
             }
-            let row = self.row(spot, &version.head, &decided.asked).await?;
-            let properties = Properties::decode(&row.tail).map_err(|_| Error::Damaged)?;
-            if properties.upload == Some(at.id) {
-                if decided.history.presumed.contains(&version.head) {
+            let record = self
+                .load_record(loc, &version.header, &recovered.responses)
+                .await?;
+            let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+            if metadata.upload == Some(upload_loc.id) {
+                if recovered.history.presumed.contains(&version.header) {
                     return Err(UNDECIDABLE);
                 }
-                return Ok(Some((version.head, properties)));
+                return Ok(Some((version.header, metadata)));
             }
         }
         Ok(None)
@@ -305,19 +356,25 @@ impl ErasureSet {
 }
 
 /// Ends an upload: nobody adds to it any more, and then its parts are swept away.
-pub(crate) async fn end(
+pub(crate) async fn close_upload(
     set: &Arc<ErasureSet>,
-    at: &UploadSpot,
-    pass: Pass,
-    touched: &Touched,
-    listed: Listed,
+    upload_loc: &UploadLocation,
+    guard: KeyGuard,
+    resolved: &ResolvedUpload,
+    referenced: ReferencedParts,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let tombstone = set.tombstone(&touched.upload.head, now);
-    let (lease, nothing) = (touched.lease, Properties::default());
-    set.put_row(&at.upload, pass.clone(), lease, tombstone, &nothing)
+    let tombstone = set.tombstone_header(&resolved.upload.header, now);
+    let (lease, empty) = (resolved.lease, ObjectMetadata::default());
+    set.commit_shardless(&upload_loc.upload, guard.clone(), lease, tombstone, &empty)
         .await?;
-    set.fragile.forget_parts(&at.parts());
-    tokio::spawn(sweep(Arc::clone(set), at.clone(), pass, listed));
+    set.under_replicated
+        .remove_parts(&upload_loc.parts_prefix());
+    tokio::spawn(clean_up_parts(
+        Arc::clone(set),
+        upload_loc.clone(),
+        guard,
+        referenced,
+    ));
     Ok(())
 }

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drive::{RowsRequest, Want};
-use quorum::{Decided, Listing, VersionsDecision};
-use types::{Head, Kind, VersionId};
+use drive::{RecordsRequest, VersionSelector};
+use quorum::{DecidedRecord, ListDecision, VersionsDecision};
+use types::{RecordHeader, RecordKind, VersionId};
 
-use crate::decide::{UNDECIDABLE, decide};
-use crate::errand::{Outcome, Work};
 use crate::error::Error;
-use crate::list::{Begin, Finder, ListRequest, Merge, Next, View};
-use crate::place::Spot;
+use crate::forward::UNEXPECTED_MESSAGE;
+use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, MergedListing};
+use crate::location::KeyLocation;
+use crate::messages::{ForwardedResponse, KeyOp};
+use crate::recovery::{UNDECIDABLE, recover_key};
 use crate::set::ErasureSet;
-use crate::travel::ODD;
 
 /// What to list of the versions of a bucket.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ pub enum ListedVersion {
         /// Its key.
         key: Arc<str>,
         /// Its head.
-        head: Head,
+        header: RecordHeader,
         /// Whether it is the current one.
         latest: bool,
     },
@@ -50,30 +50,33 @@ pub struct VersionsPage {
 }
 
 /// Every version of a key that there is, delete markers among them.
-struct All;
+struct AllVersionsView;
 
-impl View for All {
-    type Shown = Vec<Head>;
-    const WANT: Want = Want::All;
+impl ListView for AllVersionsView {
+    type Item = Vec<RecordHeader>;
+    const SELECTOR: VersionSelector = VersionSelector::All;
 
-    fn decide<'a, I>(drives: usize, answers: &[Option<I>]) -> Listing<Vec<Head>>
+    fn decide<'a, I>(drives: usize, responses: &[Option<I>]) -> ListDecision<Vec<RecordHeader>>
     where
-        I: Iterator<Item = (&'a Head, bool)> + Clone,
+        I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
     {
-        quorum::list_versions(drives, answers)
+        quorum::decide_version_listing(drives, responses)
     }
 
-    async fn ask(set: &Arc<ErasureSet>, spot: &Spot) -> Result<Option<Vec<Head>>, Error> {
-        let versions = set.listed_versions(spot).await?;
+    async fn read_key(
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+    ) -> Result<Option<Vec<RecordHeader>>, Error> {
+        let versions = set.listed_versions(loc).await?;
         Ok((!versions.is_empty()).then_some(versions))
     }
 
-    fn join(mut one: Vec<Head>, other: Vec<Head>) -> Vec<Head> {
+    fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
         one.extend(other);
-        one.sort_by_key(|head| std::cmp::Reverse(head.born));
+        one.sort_by_key(|header| std::cmp::Reverse(header.created_seq));
         // The null version may have been replaced between the two looks, and has two births then.
         let mut seen = BTreeSet::new();
-        one.retain(|head| seen.insert(head.version));
+        one.retain(|header| seen.insert(header.version));
         one
     }
 }
@@ -81,66 +84,78 @@ impl View for All {
 impl ErasureSet {
     /// The whole history of a key by rule 7, with the holder's help where it is needed: the newest
     /// born first, without what is gone.
-    pub(crate) async fn versions(self: &Arc<Self>, spot: &Spot) -> Result<Vec<Head>, Error> {
-        let request = RowsRequest {
-            raise: None,
-            slot: spot.slot,
-            register: Arc::clone(&spot.register),
-            want: Want::All,
+    pub(crate) async fn read_history(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+    ) -> Result<Vec<RecordHeader>, Error> {
+        let request = RecordsRequest {
+            raise_fence: None,
+            slot: loc.slot,
+            record_key: Arc::clone(&loc.record_key),
+            selector: VersionSelector::All,
         };
-        let places: Vec<usize> = (0..self.len()).collect();
-        let first = self.standard.read_quorum();
+        let drive_indices: Vec<usize> = (0..self.len()).collect();
+        let initial = self.standard.read_quorum();
         let (found, _) = self
-            .ask(
-                &request,
-                &places,
-                first,
-                |asked| match quorum::read_versions(&asked.ballot) {
+            .query_drives(&request, &drive_indices, initial, |responses| {
+                match quorum::decide_versions(&responses.votes) {
                     VersionsDecision::Return(found) => Some(Some(found)),
-                    VersionsDecision::AskHolder if asked.ballot.pending().is_empty() => Some(None),
-                    VersionsDecision::AskHolder | VersionsDecision::Wait => None,
-                },
-            )
+                    VersionsDecision::Forward if responses.votes.pending().is_empty() => Some(None),
+                    VersionsDecision::Forward | VersionsDecision::Wait => None,
+                }
+            })
             .await?;
         if let Some(found) = found {
-            return Ok(living(found));
+            return Ok(live_versions(found));
         }
-        if self.holder.holds(spot.slot) {
-            let done = self.decide_history(spot).await;
-            if self.stands(spot.slot, &done) {
-                return done;
+        if self.leaseholder.holds(loc.slot) {
+            let result = self.read_history_fenced(loc).await;
+            if self.is_final_result(loc.slot, &result) {
+                return result;
             }
         }
-        match self.send(spot, Work::History).await? {
-            Outcome::History(heads) => Ok(heads),
-            _ => Err(ODD),
+        match self.dispatch(loc, KeyOp::ReadHistory).await? {
+            ForwardedResponse::History(headers) => Ok(headers),
+            _ => Err(UNEXPECTED_MESSAGE),
         }
     }
 
     /// The same, as the holder under its fence finds it to be.
-    pub(crate) async fn decide_history(self: &Arc<Self>, spot: &Spot) -> Result<Vec<Head>, Error> {
-        let pass = self.holder.enter(&spot.register).await?;
-        let decided = decide(self, &pass, &spot.register, spot.slot, Want::All).await?;
-        if !decided.history.presumed.is_empty() {
+    pub(crate) async fn read_history_fenced(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+    ) -> Result<Vec<RecordHeader>, Error> {
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let recovered = recover_key(
+            self,
+            &guard,
+            &loc.record_key,
+            loc.slot,
+            VersionSelector::All,
+        )
+        .await?;
+        if !recovered.history.presumed.is_empty() {
             return Err(UNDECIDABLE);
         }
-        Ok(living(decided.history.versions))
+        Ok(live_versions(recovered.history.versions))
     }
 }
 
 /// The versions that are not gone.
-fn living(versions: Vec<Decided>) -> Vec<Head> {
-    let living = versions.iter().filter(|version| !version.is_tombstone());
-    living.map(|version| version.head).collect()
+fn live_versions(versions: Vec<DecidedRecord>) -> Vec<RecordHeader> {
+    let live = versions.iter().filter(|version| !version.is_tombstone());
+    live.map(|version| version.header).collect()
 }
 
 /// The versions behind the marker. One that is gone by now and does not tell when it was born
 /// leaves all of them: better twice than not at all.
-fn behind(versions: &[Head], marker: VersionId) -> usize {
-    let at = versions.iter().position(|head| head.version == marker);
-    match (at, marker) {
-        (Some(at), _) => at + 1,
-        (None, VersionId::Born(born)) => versions.partition_point(|head| head.born >= born),
+fn index_after_marker(versions: &[RecordHeader], marker: VersionId) -> usize {
+    let index = versions.iter().position(|header| header.version == marker);
+    match (index, marker) {
+        (Some(index), _) => index + 1,
+        (None, VersionId::Versioned(created_seq)) => {
+            versions.partition_point(|header| header.created_seq >= created_seq)
+        }
         (None, VersionId::Null) => 0,
     }
 }
@@ -148,47 +163,47 @@ fn behind(versions: &[Head], marker: VersionId) -> usize {
 /// Lists versions over all sets.
 pub(crate) async fn list_versions(
     sets: &[Arc<ErasureSet>],
-    finder: &Finder,
+    locator: &KeyLocator,
     request: &VersionsRequest,
 ) -> Result<VersionsPage, Error> {
     let mut page = VersionsPage::default();
     let keys = &request.keys;
-    if keys.entries_max == 0 {
+    if keys.max_entries == 0 {
         return Ok(page);
     }
-    let begin = match request.after_version {
-        Some(_) => Begin::Within,
-        None => Begin::Behind,
+    let start = match request.after_version {
+        Some(_) => ListStart::AtMarker,
+        None => ListStart::AfterMarker,
     };
-    let mut merge = Merge::<All>::begin(sets, finder, keys, begin).await?;
+    let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, keys, start).await?;
     while let Some(next) = merge.next().await? {
         let (key, versions) = match next {
-            Next::Prefix(prefix) => {
-                if page.entries.len() == keys.entries_max {
+            MergeItem::Prefix(prefix) => {
+                if page.entries.len() == keys.max_entries {
                     page.truncated = true;
                     return Ok(page);
                 }
                 page.entries.push(ListedVersion::Prefix(prefix));
                 continue;
             }
-            Next::Key(key, versions) => (key, versions),
+            MergeItem::Key(key, versions) => (key, versions),
         };
         let from = match request.after_version {
             Some(marker) if keys.after.as_deref() == Some(key.as_str()) => {
-                behind(&versions, marker)
+                index_after_marker(&versions, marker)
             }
             _ => 0,
         };
         let key: Arc<str> = key.into();
-        for (at, head) in versions.into_iter().enumerate().skip(from) {
-            if page.entries.len() == keys.entries_max {
+        for (index, header) in versions.into_iter().enumerate().skip(from) {
+            if page.entries.len() == keys.max_entries {
                 page.truncated = true;
                 return Ok(page);
             }
             page.entries.push(ListedVersion::Version {
                 key: Arc::clone(&key),
-                head,
-                latest: at == 0,
+                header,
+                latest: index == 0,
             });
         }
     }
@@ -198,28 +213,30 @@ pub(crate) async fn list_versions(
 impl ListedVersion {
     /// Whether it is a delete marker.
     pub fn is_marker(&self) -> bool {
-        matches!(self, Self::Version { head, .. } if head.kind == Kind::Marker)
+        matches!(self, Self::Version { header, .. } if header.kind == RecordKind::DeleteMarker)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use types::{DataId, Epoch, Etag, Geometry, Order, Placed, StorageClass, Timestamp};
+    use types::{
+        DataId, DataLocation, Epoch, Etag, Geometry, SequenceNumber, StorageClass, Timestamp,
+    };
 
     use super::*;
 
-    fn version(sequence: u64, null: bool) -> Head {
-        let born = Order::new(Epoch::new(0, 1), sequence);
-        Head {
-            kind: Kind::Object,
+    fn version(sequence: u64, null: bool) -> RecordHeader {
+        let created_seq = SequenceNumber::new(Epoch::new(0, 1), sequence);
+        RecordHeader {
+            kind: RecordKind::Object,
             version: if null {
                 VersionId::Null
             } else {
-                VersionId::Born(born)
+                VersionId::Versioned(created_seq)
             },
-            born,
-            order: born,
-            prev: Order::ZERO,
+            created_seq,
+            seq: created_seq,
+            prev: SequenceNumber::ZERO,
             size: 0,
             modified: Timestamp::from_millis(0),
             etag: Etag::Md5([0; 16]),
@@ -227,31 +244,39 @@ mod tests {
             rotation: 0,
             write_set: types::WriteSet::Any,
             class: StorageClass::Standard,
-            placed: Placed::Nowhere,
-            data: DataId::from_bytes([0; 16]),
+            location: DataLocation::None,
+            data_id: DataId::from_bytes([0; 16]),
         }
     }
 
     #[test]
-    fn a_page_begins_behind_its_marker_even_if_that_is_gone() {
+    fn page_resumes_after_marker_even_if_marker_was_deleted() {
         let all = [
             version(9, false),
             version(7, true),
             version(5, false),
             version(3, false),
         ];
-        let born = |sequence| version(sequence, false).version;
-        for (marker, at) in [(9, 1), (8, 1), (5, 3), (4, 3), (3, 4), (1, 4), (99, 0)] {
-            assert_eq!(behind(&all, born(marker)), at, "{marker}");
+        let version_id = |sequence| version(sequence, false).version;
+        for (marker, index) in [(9, 1), (8, 1), (5, 3), (4, 3), (3, 4), (1, 4), (99, 0)] {
+            assert_eq!(
+                index_after_marker(&all, version_id(marker)),
+                index,
+                "{marker}"
+            );
         }
-        assert_eq!(behind(&all, VersionId::Null), 2);
-        assert_eq!(behind(&all[2..], VersionId::Null), 0, "better twice");
+        assert_eq!(index_after_marker(&all, VersionId::Null), 2);
+        assert_eq!(
+            index_after_marker(&all[2..], VersionId::Null),
+            0,
+            "better twice"
+        );
     }
 
     #[test]
-    fn two_looks_at_a_key_show_one_null_version() {
+    fn merge_keeps_only_newest_null_version() {
         let before = vec![version(7, false), version(5, true)];
         let after = vec![version(9, true), version(7, false)];
-        assert_eq!(All::join(before, after.clone()), after);
+        assert_eq!(AllVersionsView::merge(before, after.clone()), after);
     }
 }

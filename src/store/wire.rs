@@ -4,36 +4,36 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use drive::{Register, Want};
-use quorum::Places;
+use drive::{RecordKey, VersionSelector};
+use quorum::DriveMask;
 use types::{
-    BucketId, DataId, Epoch, Etag, Geometry, Head, Kind, Order, Placed, StorageClass, Timestamp,
-    VersionId, WriteSet,
+    BucketId, DataId, DataLocation, Epoch, Etag, Geometry, RecordHeader, RecordKind,
+    SequenceNumber, StorageClass, Timestamp, VersionId, WriteSet,
 };
 
 use crate::error::{Cause, Error};
-use crate::expect::{Expect, Tags};
-use crate::heal::Depth;
-use crate::properties::Properties;
+use crate::heal::HealDepth;
+use crate::metadata::ObjectMetadata;
+use crate::preconditions::{EtagPattern, Preconditions};
 use crate::put::Versioning;
-use crate::slots::Slots;
+use crate::slots::SlotMask;
 
 /// The layout of everything below. Another one is not read.
 const FORMAT: u8 = 1;
 
 /// What another process sent and cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Malformed;
+pub(crate) struct DecodeError;
 
 /// Bytes that are read from the front.
 pub(crate) struct Reader(Bytes);
 
 impl Reader {
-    fn blob(&mut self) -> Result<Bytes, Malformed> {
-        let len = usize::try_from(u32::take(self)?).map_err(|_| Malformed)?;
+    fn blob(&mut self) -> Result<Bytes, DecodeError> {
+        let len = usize::try_from(u32::take(self)?).map_err(|_| DecodeError)?;
         match len <= self.0.len() {
             true => Ok(self.0.split_to(len)),
-            false => Err(Malformed),
+            false => Err(DecodeError),
         }
     }
 }
@@ -41,26 +41,26 @@ impl Reader {
 /// What can be sent.
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
-    fn take(from: &mut Reader) -> Result<Self, Malformed>;
+    fn take(from: &mut Reader) -> Result<Self, DecodeError>;
 }
 
 /// A whole message.
-pub(crate) fn pack(value: &impl Wire) -> Bytes {
+pub(crate) fn encode_message(value: &impl Wire) -> Bytes {
     let mut out = vec![FORMAT];
     value.put(&mut out);
     out.into()
 }
 
 /// Reads a whole message, and nothing behind it.
-pub(crate) fn unpack<T: Wire>(bytes: Bytes) -> Result<T, Malformed> {
+pub(crate) fn decode_message<T: Wire>(bytes: Bytes) -> Result<T, DecodeError> {
     let mut from = Reader(bytes);
     if u8::take(&mut from)? != FORMAT {
-        return Err(Malformed);
+        return Err(DecodeError);
     }
     let value = T::take(&mut from)?;
     match from.0.is_empty() {
         true => Ok(value),
-        false => Err(Malformed),
+        false => Err(DecodeError),
     }
 }
 
@@ -72,7 +72,7 @@ macro_rules! fields {
                 $($crate::wire::Wire::put(&self.$field, out);)+
             }
 
-            fn take(from: &mut $crate::wire::Reader) -> Result<Self, $crate::wire::Malformed> {
+            fn take(from: &mut $crate::wire::Reader) -> Result<Self, $crate::wire::DecodeError> {
                 Ok(Self { $($field: $crate::wire::Wire::take(from)?),+ })
             }
         }
@@ -95,14 +95,14 @@ macro_rules! variants {
                 }
             }
 
-            fn take(from: &mut $crate::wire::Reader) -> Result<Self, $crate::wire::Malformed> {
+            fn take(from: &mut $crate::wire::Reader) -> Result<Self, $crate::wire::DecodeError> {
                 Ok(match <u8 as $crate::wire::Wire>::take(from)? {
                     $($code => {
                         $($(let $item = $crate::wire::Wire::take(from)?;)+)?
                         $($(let $field = $crate::wire::Wire::take(from)?;)+)?
                         Self::$variant $(($($item),+))? $({ $($field),+ })?
                     })+
-                    _ => return Err($crate::wire::Malformed),
+                    _ => return Err($crate::wire::DecodeError),
                 })
             }
         }
@@ -118,7 +118,7 @@ macro_rules! integers {
                 out.extend_from_slice(&self.to_le_bytes());
             }
 
-            fn take(from: &mut Reader) -> Result<Self, Malformed> {
+            fn take(from: &mut Reader) -> Result<Self, DecodeError> {
                 Wire::take(from).map(Self::from_le_bytes)
             }
         })+
@@ -135,7 +135,7 @@ macro_rules! through {
                 $there(self).put(out);
             }
 
-            fn take(from: &mut Reader) -> Result<Self, Malformed> {
+            fn take(from: &mut Reader) -> Result<Self, DecodeError> {
                 $back(Wire::take(from)?)
             }
         })+
@@ -147,28 +147,28 @@ through! {
     bool: |yes: &bool| u8::from(*yes), |yes: u8| match yes {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(Malformed),
+        _ => Err(DecodeError),
     };
     usize: |number: &usize| u64::try_from(*number).unwrap_or(u64::MAX),
-        |number: u64| usize::try_from(number).map_err(|_| Malformed);
+        |number: u64| usize::try_from(number).map_err(|_| DecodeError);
     String: |text: &String| Bytes::copy_from_slice(text.as_bytes()),
-        |text: Bytes| String::from_utf8(text.into()).map_err(|_| Malformed);
-    Arc<Register>: |register: &Arc<Register>| Bytes::copy_from_slice(register.as_bytes()),
-        |name: Bytes| Register::from_bytes(&name).map(Arc::new).ok_or(Malformed);
-    Properties: Properties::encode,
-        |tail: Bytes| Properties::decode(&tail).map_err(|_| Malformed);
+        |text: Bytes| String::from_utf8(text.into()).map_err(|_| DecodeError);
+    Arc<RecordKey>: |record_key: &Arc<RecordKey>| Bytes::copy_from_slice(record_key.as_bytes()),
+        |name: Bytes| RecordKey::from_bytes(&name).map(Arc::new).ok_or(DecodeError);
+    ObjectMetadata: ObjectMetadata::encode,
+        |metadata: Bytes| ObjectMetadata::decode(&metadata).map_err(|_| DecodeError);
     BucketId: |bucket: &BucketId| bucket.as_u64(), |bucket| Ok(BucketId::from_u64(bucket));
     Epoch: |epoch: &Epoch| epoch.as_u64(), |epoch| Ok(Epoch::from_u64(epoch));
-    Order: |order: &Order| order.to_bytes(), |order| Ok(Order::from_bytes(order));
+    SequenceNumber: |seq: &SequenceNumber| seq.to_bytes(), |seq| Ok(SequenceNumber::from_bytes(seq));
     DataId: |data: &DataId| data.to_bytes(), |data| Ok(DataId::from_bytes(data));
     Timestamp: |time: &Timestamp| time.as_millis(), |time| Ok(Timestamp::from_millis(time));
-    Slots: |slots: &Slots| slots.to_bytes(), |slots| Ok(Slots::from_bytes(slots));
+    SlotMask: |slots: &SlotMask| slots.to_bytes(), |slots| Ok(SlotMask::from_bytes(slots));
     Geometry: |code: &Geometry| (code.data(), code.parity()), |(data, parity): (usize, usize)| {
-        let count = |count: usize| u8::try_from(count).map_err(|_| Malformed);
-        Geometry::new(count(data)?, count(parity)?).map_err(|_| Malformed)
+        let count = |count: usize| u8::try_from(count).map_err(|_| DecodeError);
+        Geometry::new(count(data)?, count(parity)?).map_err(|_| DecodeError)
     };
-    Places: |places: &Places| places.bits(), |bits| Ok(Places::from_bits(bits));
-    WriteSet: |set: &WriteSet| set.to_bytes(), |set| WriteSet::from_bytes(set).ok_or(Malformed);
+    DriveMask: |drive_indices: &DriveMask| drive_indices.bits(), |bits| Ok(DriveMask::from_bits(bits));
+    WriteSet: |set: &WriteSet| set.to_bytes(), |set| WriteSet::from_bytes(set).ok_or(DecodeError);
 }
 
 impl<const LEN: usize> Wire for [u8; LEN] {
@@ -176,8 +176,8 @@ impl<const LEN: usize> Wire for [u8; LEN] {
         out.extend_from_slice(self);
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
-        let bytes = *from.0.first_chunk().ok_or(Malformed)?;
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+        let bytes = *from.0.first_chunk().ok_or(DecodeError)?;
         from.0.advance(LEN);
         Ok(bytes)
     }
@@ -189,7 +189,7 @@ impl Wire for Bytes {
         out.extend_from_slice(self);
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         from.blob()
     }
 }
@@ -200,7 +200,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
         self.1.put(out);
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok((A::take(from)?, B::take(from)?))
     }
 }
@@ -211,7 +211,7 @@ impl<T: Wire> Wire for Vec<T> {
         self.iter().for_each(|item| item.put(out));
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         // Not as many as announced are made room for: each takes a byte at least.
         (0..u32::take(from)?).map(|_| T::take(from)).collect()
     }
@@ -223,7 +223,7 @@ impl<T: Wire> Wire for Option<T> {
         self.iter().for_each(|item| item.put(out));
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         bool::take(from)?.then(|| T::take(from)).transpose()
     }
 }
@@ -232,12 +232,12 @@ impl<T: Wire, E: Wire> Wire for Result<T, E> {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_ok().put(out);
         match self {
-            Ok(done) => done.put(out),
+            Ok(value) => value.put(out),
             Err(error) => error.put(out),
         }
     }
 
-    fn take(from: &mut Reader) -> Result<Self, Malformed> {
+    fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match bool::take(from)? {
             true => Ok(T::take(from)?),
             false => Err(E::take(from)?),
@@ -245,21 +245,21 @@ impl<T: Wire, E: Wire> Wire for Result<T, E> {
     }
 }
 
-variants!(Kind { Object = 1, Marker = 2, Tombstone = 3 });
-variants!(VersionId { Null = 1, Born(order) = 2 });
+variants!(RecordKind { Object = 1, DeleteMarker = 2, Tombstone = 3 });
+variants!(VersionId { Null = 1, Versioned(seq) = 2 });
 variants!(Etag {
     Md5(sum) = 1,
-    Parts(sum, parts) = 2,
-    VeiledMd5(sum) = 3,
-    VeiledParts(sum, parts) = 4,
+    Multipart(sum, parts) = 2,
+    EncryptedMd5(sum) = 3,
+    EncryptedMultipart(sum, parts) = 4,
 });
 variants!(StorageClass { Standard = 1, Reduced = 2 });
-variants!(Placed { Nowhere = 1, Inline = 2, File = 3, Parts = 4 });
+variants!(DataLocation { None = 1, Inline = 2, File = 3, Parts = 4 });
 variants!(Versioning { Off = 1, Enabled = 2, Suspended = 3 });
-variants!(Tags { Any = 1, OneOf(tags) = 2 });
-variants!(Expect { Anything = 1, Match(tags) = 2, NoneMatch(tags) = 3 });
-variants!(Depth { Rows = 1, Shards = 2 });
-variants!(Want { Latest = 1, Born(order) = 2, Null = 3, All = 4, Exact(born, order) = 5 });
+variants!(EtagPattern { Any = 1, OneOf(tags) = 2 });
+variants!(Preconditions { Unconditional = 1, IfMatch(tags) = 2, IfNoneMatch(tags) = 3 });
+variants!(HealDepth { Records = 1, Shards = 2 });
+variants!(VersionSelector { Latest = 1, CreatedAt(seq) = 2, Null = 3, All = 4, Exact(created_seq, seq) = 5 });
 variants!(Cause {
     NotLeaseholder = 1,
     LeaseLost = 2,
@@ -302,17 +302,17 @@ variants!(Error {
     NoSuchUpload = 4,
     InvalidPart(number) = 5,
     PreconditionFailed = 6,
-    Unavailable(why) = 7,
+    Unavailable(reason) = 7,
     Damaged = 8,
     Full = 9,
     BodyLength { got, want } = 10,
-    Name(bucket) = 11,
+    CorruptName(bucket) = 11,
 });
-fields!(Head {
+fields!(RecordHeader {
     kind,
     version,
-    born,
-    order,
+    created_seq,
+    seq,
     prev,
     size,
     modified,
@@ -320,7 +320,7 @@ fields!(Head {
     geometry,
     rotation,
     class,
-    placed,
-    data,
+    location,
+    data_id,
     write_set,
 });

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorum::{Places, WritePolicy};
+use quorum::{DriveMask, WritePolicy};
 use tokio::time::Instant;
-use types::{Geometry, Head, Kind, NodeId, Placed, StorageClass, WriteSet};
+use types::{DataLocation, Geometry, NodeId, RecordHeader, RecordKind, StorageClass, WriteSet};
 
 use crate::set::ErasureSet;
 
@@ -24,25 +24,25 @@ pub(crate) struct Exclusions(RwLock<BTreeMap<usize, Instant>>);
 
 impl Exclusions {
     /// Returns the drives that are excluded now.
-    pub(crate) fn current(&self) -> Places {
+    pub(crate) fn current(&self) -> DriveMask {
         let expiries = self.0.read();
         let current = expiries.iter().filter(|(_, end)| **end > Instant::now());
-        current.map(|(place, _)| *place).collect()
+        current.map(|(drive_index, _)| *drive_index).collect()
     }
 
     /// Starts or prolongs the exclusion of these drives.
-    pub(crate) fn extend(&self, drives: Places) {
+    pub(crate) fn extend(&self, drives: DriveMask) {
         let end = Instant::now() + EXCLUSION_TTL;
-        let expiries = drives.iter().map(|place| (place, end));
+        let expiries = drives.iter().map(|drive_index| (drive_index, end));
         self.0.write().extend(expiries);
     }
 }
 
 /// Groups a set's drives by node, given the node of each drive.
-pub(crate) fn group_by_node(nodes: &[NodeId]) -> Vec<Places> {
-    let mut groups: BTreeMap<NodeId, Places> = BTreeMap::new();
-    for (place, node) in nodes.iter().enumerate() {
-        groups.entry(*node).or_default().insert(place);
+pub(crate) fn group_by_node(nodes: &[NodeId]) -> Vec<DriveMask> {
+    let mut groups: BTreeMap<NodeId, DriveMask> = BTreeMap::new();
+    for (drive_index, node) in nodes.iter().enumerate() {
+        groups.entry(*node).or_default().insert(drive_index);
     }
     groups.into_values().collect()
 }
@@ -51,7 +51,7 @@ impl ErasureSet {
     /// Returns the quorum rules of a storage class, and the drives that a new write may wait for.
     ///
     /// Exclusions are ignored if a write would be impossible or less durable with them.
-    fn write_plan(&self, class: StorageClass) -> (WritePolicy<'_>, Places) {
+    fn write_plan(&self, class: StorageClass) -> (WritePolicy<'_>, DriveMask) {
         let classes = *self.classes.read();
         let policy = WritePolicy {
             class: match class {
@@ -60,7 +60,7 @@ impl ErasureSet {
             },
             nodes: &self.nodes,
         };
-        let writable = self.takers(Kind::Object);
+        let writable = self.writable_drives(RecordKind::Object);
         let responsive = writable.without(self.exclusions.current());
         match responsive == writable || policy.can_write_safely(responsive) {
             true => (policy, responsive),
@@ -69,10 +69,10 @@ impl ErasureSet {
     }
 
     /// Returns the drives that are expected to store this record promptly.
-    pub(crate) fn healthy_for(&self, head: &Head) -> Places {
-        match head.adds_shards() {
-            true => self.write_plan(head.class).1,
-            false => self.takers(head.kind),
+    pub(crate) fn healthy_for(&self, header: &RecordHeader) -> DriveMask {
+        match header.adds_shards() {
+            true => self.write_plan(header.class).1,
+            false => self.writable_drives(header.kind),
         }
     }
 
@@ -83,7 +83,7 @@ impl ErasureSet {
     }
 
     /// Returns whether enough drives are healthy to commit a new object.
-    pub(crate) fn takes_objects(&self, class: StorageClass) -> bool {
+    pub(crate) fn can_write_objects(&self, class: StorageClass) -> bool {
         let (policy, healthy) = self.write_plan(class);
         policy.can_write(healthy)
     }
@@ -101,28 +101,38 @@ impl ErasureSet {
     }
 
     /// Returns the record with the write set that it would get now, and the healthy drives.
-    pub(crate) fn assign_write_set(&self, head: &Head, ready: Places) -> (Head, Places) {
-        let (write_set, healthy) = if head.adds_shards() {
-            let (policy, healthy) = self.write_plan(head.class);
-            (policy.write_set(head.geometry, healthy, ready), healthy)
-        } else if head.placed == Placed::File {
-            (head.write_set, self.takers(head.kind))
+    pub(crate) fn assign_write_set(
+        &self,
+        header: &RecordHeader,
+        ready: DriveMask,
+    ) -> (RecordHeader, DriveMask) {
+        let (write_set, healthy) = if header.adds_shards() {
+            let (policy, healthy) = self.write_plan(header.class);
+            (policy.write_set(header.geometry, healthy, ready), healthy)
+        } else if header.location == DataLocation::File {
+            (header.write_set, self.writable_drives(header.kind))
         } else {
-            (WriteSet::Any, self.takers(head.kind))
+            (WriteSet::Any, self.writable_drives(header.kind))
         };
-        (Head { write_set, ..*head }, healthy)
+        (
+            RecordHeader {
+                write_set,
+                ..*header
+            },
+            healthy,
+        )
     }
 
     /// Excludes drives from new write sets, if writes are equally durable without them.
-    pub(crate) fn exclude(&self, drives: Places, class: StorageClass) {
+    pub(crate) fn exclude(&self, drives: DriveMask, class: StorageClass) {
         let (policy, healthy) = self.write_plan(class);
-        let drives = drives.and(healthy);
+        let drives = drives.intersection(healthy);
         if !policy.can_write_safely(healthy.without(drives)) {
             return;
         }
-        for place in drives.without(self.exclusions.current()).iter() {
+        for drive_index in drives.without(self.exclusions.current()).iter() {
             tracing::warn!(
-                place,
+                drive_index,
                 "drive is slow or failing; new objects get more parity until it recovers"
             );
         }

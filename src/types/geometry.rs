@@ -91,13 +91,13 @@ impl Geometry {
 
     /// The geometry for a write while `down` drives of the set are away: parity grows by that
     /// many, up to half of the set rounded up, so that W can still be met.
-    pub fn degraded(self, down: usize) -> Self {
-        if self.parity == 0 || down == 0 {
+    pub fn degraded(self, offline: usize) -> Self {
+        if self.parity == 0 || offline == 0 {
             return self;
         }
         let drives = self.parity + self.data;
-        let down = u8::try_from(down).unwrap_or(u8::MAX);
-        let parity = self.parity.saturating_add(down).min(drives.div_ceil(2));
+        let offline = u8::try_from(offline).unwrap_or(u8::MAX);
+        let parity = self.parity.saturating_add(offline).min(drives.div_ceil(2));
         Self {
             data: drives - parity,
             parity,
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorums_are_those_of_the_commit_rules() {
+    fn quorum_sizes_match_commit_protocol() {
         // (k, m, W, Wmin, R)
         let table = [
             (1, 0, 1, 1, 1),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn every_write_quorum_meets_every_read_quorum() {
+    fn write_quorum_intersects_read_quorum() {
         for k in 1..=16u8 {
             for m in 0..=16 {
                 let Ok(g) = Geometry::new(k, m) else { continue };

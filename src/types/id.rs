@@ -27,7 +27,7 @@ impl Uuid {
         let groups = [8, 4, 4, 4, 12];
         let mut bytes = [0u8; 16];
         let mut parts = text.split('-');
-        let mut at = 0;
+        let mut index = 0;
         for len in groups {
             let part = parts.next().ok_or(IdError)?.as_bytes();
             if part.len() != len {
@@ -37,9 +37,9 @@ impl Uuid {
                 let [high, low] = pair else {
                     return Err(IdError);
                 };
-                let byte = bytes.get_mut(at).ok_or(IdError)?;
-                *byte = (digit(*high)? << 4) | digit(*low)?;
-                at += 1;
+                let byte = bytes.get_mut(index).ok_or(IdError)?;
+                *byte = (parse_hex_digit(*high)? << 4) | parse_hex_digit(*low)?;
+                index += 1;
             }
         }
         if parts.next().is_some() {
@@ -50,7 +50,7 @@ impl Uuid {
     }
 }
 
-fn digit(byte: u8) -> Result<u8, IdError> {
+fn parse_hex_digit(byte: u8) -> Result<u8, IdError> {
     match byte {
         b'0'..=b'9' => Ok(byte - b'0'),
         b'a'..=b'f' => Ok(byte - b'a' + 10),
@@ -61,8 +61,8 @@ fn digit(byte: u8) -> Result<u8, IdError> {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, byte) in self.0.iter().enumerate() {
-            if matches!(at, 4 | 6 | 8 | 10) {
+        for (index, byte) in self.0.iter().enumerate() {
+            if matches!(index, 4 | 6 | 8 | 10) {
                 f.write_str("-")?;
             }
             write!(f, "{byte:02x}")?;
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuids_round_trip_and_junk_is_refused() {
+    fn uuid_round_trips_and_rejects_malformed_text() {
         let id = Uuid::from_bytes([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255]);
         assert_eq!(id.to_string(), "00010203-0405-0607-0809-0a0b0c0d0eff");
         assert_eq!(Uuid::parse(&id.to_string()), Ok(id));

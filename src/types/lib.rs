@@ -4,25 +4,25 @@
 //! room, no clock, no file, no socket and no randomness.
 
 mod geometry;
-mod holdings;
 mod id;
 mod name;
 mod node;
-mod order;
 mod range;
+mod record;
 mod request;
+mod sequence;
 mod time;
-mod version;
+mod usage;
 mod write_set;
 
 pub use geometry::{Geometry, GeometryError};
-pub use holdings::Holdings;
 pub use id::{DataId, DeploymentId, DriveId, IdError, Uuid};
 pub use name::{BucketName, NameError, ObjectKey};
 pub use node::{NodeId, StartId};
-pub use order::{BucketId, Epoch, Order, Slot, VersionId};
 pub use range::{ByteRange, RangeError, RangeSpec};
+pub use record::{DataLocation, Etag, RecordHeader, RecordKind, StorageClass};
 pub use request::RequestId;
-pub use time::{Timestamp, duration};
-pub use version::{Etag, Head, Kind, Placed, StorageClass};
+pub use sequence::{BucketId, Epoch, SequenceNumber, Slot, VersionId};
+pub use time::{Timestamp, parse_duration};
+pub use usage::BucketUsage;
 pub use write_set::WriteSet;

@@ -13,7 +13,7 @@ pub enum NameError {
     #[error(
         "a bucket name is lower-case letters, digits, dots and hyphens, starts and ends with a letter or digit, and is no IP address"
     )]
-    BucketShape,
+    BucketFormat,
     /// A key is empty.
     #[error("a key has at least one byte")]
     KeyEmpty,
@@ -37,21 +37,22 @@ impl BucketName {
         if bytes.len() < 3 || bytes.len() > 63 {
             return Err(NameError::BucketLength);
         }
-        let edge = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-        let legal =
+        let is_alnum =
+            |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
+        let is_allowed =
             |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-' || *b == b'.';
-        let shaped = edge(bytes.first())
-            && edge(bytes.last())
-            && bytes.iter().all(legal)
+        let well_formed = is_alnum(bytes.first())
+            && is_alnum(bytes.last())
+            && bytes.iter().all(is_allowed)
             && !name.contains("..")
             && !name.contains(".-")
             && !name.contains("-.")
             && !name.starts_with("xn--")
             && !name.ends_with("-s3alias");
-        if shaped && name.parse::<std::net::Ipv4Addr>().is_err() {
+        if well_formed && name.parse::<std::net::Ipv4Addr>().is_err() {
             Ok(Self(name.into()))
         } else {
-            Err(NameError::BucketShape)
+            Err(NameError::BucketFormat)
         }
     }
 
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bucket_names_follow_the_rules_of_s3() {
+    fn bucket_names_follow_s3_rules() {
         for good in ["abc", "a1b", "my.bucket-1", "123", "a-b.c"] {
             assert!(BucketName::parse(good).is_ok(), "{good}");
         }
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_plain_bytes() {
+    fn keys_are_checked_only_for_length_and_nul() {
         for good in ["a", "a/b", "//", ".", "..", "../x", "ünï/😀"] {
             assert!(ObjectKey::parse(good).is_ok(), "{good}");
         }

@@ -48,7 +48,7 @@ pub struct ByteRange {
 
 impl ByteRange {
     /// All of `len` bytes.
-    pub fn whole(len: u64) -> Self {
+    pub fn full(len: u64) -> Self {
         Self { start: 0, end: len }
     }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_resolve_as_http_says() {
+    fn ranges_resolve_per_rfc_9110() {
         let ok = |start, end| Ok(ByteRange { start, end });
         let bad = |len| Err(RangeError { len });
         assert_eq!(RangeSpec::FromTo(0, 0).resolve(10), ok(0, 1));

@@ -24,7 +24,7 @@ impl Timestamp {
 }
 
 /// Reads a duration as Go writes it: `10s`, `1h30m`, `1.5s`, `250ms`, `0`; and days and weeks, as `mc` does: `1w2d`.
-pub fn duration(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_those_of_go() {
+    fn parses_go_duration_syntax() {
         for bad in [
             "",
             "10",
@@ -73,7 +73,7 @@ mod tests {
             "1e3s",
             "99999999999999999999h",
         ] {
-            assert_eq!(duration(bad), None, "{bad}");
+            assert_eq!(parse_duration(bad), None, "{bad}");
         }
         let table = [
             ("10s", 10_000),
@@ -84,7 +84,7 @@ mod tests {
         ];
         for (text, millis) in table {
             assert_eq!(
-                duration(text),
+                parse_duration(text),
                 Some(Duration::from_millis(millis)),
                 "{text}"
             );

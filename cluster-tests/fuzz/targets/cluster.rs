@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledger::{Backup, ClusterSecret, Command, Sealer, Share, State};
-use members::{Members, Post};
-use seal::{Context, DataKey, Envelope, OuterKey};
-use store::Properties;
+use cluster_state::{Backup, ClusterSecret, Command, Share, State, StateCipher};
+use crypto::{DataKey, Envelope, EnvelopeContext, KeyEncryptionKey};
+use membership::{GossipOutbox, Membership};
+use store::ObjectMetadata;
 use types::{BucketId, DeploymentId, NodeId, ObjectKey, StartId};
 
 struct DiscardingTransport;
 
-impl Post for DiscardingTransport {
+impl GossipOutbox for DiscardingTransport {
     fn send(&self, _to: NodeId, _message: Bytes) {}
 }
 
@@ -25,22 +25,28 @@ pub(super) fn gossip(input: &[u8]) -> Option<()> {
     runtime.expect("a runtime starts").block_on(async {
         let nodes = [1, 2, 3].map(NodeId::new);
         let (name, transport) = ("cluster".to_owned(), Arc::new(DiscardingTransport));
-        let members = Members::start(nodes[0], StartId::new(1), name, nodes.into(), transport);
-        let members = members.await.expect("gossip starts");
+        let membership =
+            Membership::start(nodes[0], StartId::new(1), name, nodes.into(), transport);
+        let membership = membership.await.expect("gossip starts");
         let mut rest = input;
         for _ in 0..4 {
             let end = rest.windows(3).position(|window| window == b"|||");
             let message = &rest[..end.unwrap_or(rest.len())];
-            members.receive(nodes[1], Bytes::copy_from_slice(message));
+            membership.receive(nodes[1], Bytes::copy_from_slice(message));
             tokio::time::sleep(Duration::from_millis(1)).await;
             let Some(end) = end else { break };
             rest = &rest[end + 3..];
         }
         // The node reads what it received once in 100 ms.
         tokio::time::sleep(Duration::from_millis(101)).await;
-        assert!(!members.has_ended());
-        assert!(members.view().iter().any(|member| member.node == nodes[0]));
-        (members.refused() == 0).then_some(())
+        assert!(!membership.has_stopped());
+        assert!(
+            membership
+                .view()
+                .iter()
+                .any(|member| member.node == nodes[0])
+        );
+        (membership.rejected_messages() == 0).then_some(())
     })
 }
 
@@ -63,12 +69,16 @@ pub(super) fn raft_commands(input: &[u8]) -> Option<()> {
 
 /// Opens a backup of the cluster state, given as its title line and the unencrypted state.
 pub(super) fn state_backup(input: &[u8]) -> Option<()> {
-    assert!(Backup::read(input).is_err());
+    assert!(Backup::parse(input).is_err());
     let secret = ClusterSecret::from_bytes([7; 32]);
     let (title, state) = input.split_at(input.iter().position(|byte| *byte == b'\n')? + 1);
-    let mut file = [title, &Sealer::new(&secret).seal(title, 1, state).ok()?].concat();
+    let mut file = [
+        title,
+        &StateCipher::new(&secret).encrypt(title, 1, state).ok()?,
+    ]
+    .concat();
     file.extend(blake3::hash(&file).as_bytes());
-    let (_, state) = Backup::read(&file).ok()?.open(&secret).ok()?;
+    let (_, state) = Backup::parse(&file).ok()?.decrypt(&secret).ok()?;
     check_state_encoding(&state);
     Some(())
 }
@@ -80,8 +90,8 @@ pub(super) fn secret_shares(input: &[u8]) -> Option<()> {
     let (threshold, mask) = input.split_first()?;
     Share::decode(mask);
     let (secret, mut mask) = (ClusterSecret::from_bytes([7; 32]), mask.iter());
-    let shares = (0..4).filter_map(|place| {
-        let mut bytes = secret.share(place, threshold % 4 + 1).encode();
+    let shares = (0..4).filter_map(|index| {
+        let mut bytes = secret.share(index, threshold % 4 + 1).encode();
         bytes.iter_mut().zip(&mut mask).for_each(|(a, b)| *a ^= b);
         Share::decode(&bytes)
     });
@@ -92,18 +102,18 @@ pub(super) fn secret_shares(input: &[u8]) -> Option<()> {
 
 /// Parses the metadata of an object version, and checks that it survives encoding.
 pub(super) fn version_record(input: &[u8]) -> Option<()> {
-    let properties = Properties::decode(input).ok()?;
-    for extent in &properties.extents {
+    let metadata = ObjectMetadata::decode(input).ok()?;
+    for extent in &metadata.extents {
         assert!(extent.plain_size() <= extent.size);
     }
-    assert_eq!(Properties::decode(&properties.encode()), Ok(properties));
+    assert_eq!(ObjectMetadata::decode(&metadata.encode()), Ok(metadata));
     Some(())
 }
 
 /// Parses an encryption envelope, and checks that only one that was sealed opens.
 pub(super) fn envelope(input: &[u8]) -> Option<()> {
     let data_key = DataKey::new(&[3; 32]);
-    assert!(data_key.open(input).is_err());
+    assert!(data_key.decrypt(input).is_err());
     let envelope = Envelope::from_bytes(input).ok()?;
     assert_eq!(envelope.to_bytes(), input);
 
@@ -111,17 +121,17 @@ pub(super) fn envelope(input: &[u8]) -> Option<()> {
         DeploymentId::from_bytes([1; 16]),
         ObjectKey::parse("key").ok()?,
     );
-    let context = Context::new(deployment, BucketId::from_u64(1), &key, []);
-    let outer = OuterKey::new([2; 32]);
-    assert!(envelope.open(&outer, &context).is_err());
-    let sealed = Envelope::seal(
+    let context = EnvelopeContext::new(deployment, BucketId::from_u64(1), &key, []);
+    let outer = KeyEncryptionKey::new([2; 32]);
+    assert!(envelope.unwrap_key(&outer, &context).is_err());
+    let encrypted = Envelope::wrap_key(
         envelope.kind().clone(),
         &outer,
         &context,
         &data_key,
         [4; 32],
     );
-    let decoded = Envelope::from_bytes(&sealed.to_bytes());
-    assert!(decoded.is_ok_and(|decoded| decoded.open(&outer, &context).is_ok()));
+    let decoded = Envelope::from_bytes(&encrypted.to_bytes());
+    assert!(decoded.is_ok_and(|decoded| decoded.unwrap_key(&outer, &context).is_ok()));
     Some(())
 }

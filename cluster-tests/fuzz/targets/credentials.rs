@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use admin::DistinguishedName;
+use admin_api::DistinguishedName;
 use auth::{
-    AccessKey, Action, Claim, Context, Endpoint, Error, Identity, Owner, PayloadHash, Policy,
-    Resource, Say, SecretKey, SessionKey, Signer, SigningKey, Verified,
+    AccessKey, Action, Claim, ConditionValues, Endpoint, Error, Identity, Owner, PayloadHash,
+    Policy, PolicySet, Resource, SecretKey, SessionKey, Signer, SigningKey, Verified,
 };
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Method};
-use s3wire::{Domains, Query};
+use s3_types::{Domains, Query};
 use sha2::{Sha256, Sha512};
 use types::ObjectKey;
 
@@ -29,15 +29,15 @@ fn signer() -> Signer {
 /// Verifies a request's signature of either version. Returns `None` for an anonymous request.
 fn verify(head: &Head, secret: &str) -> Result<Option<Verified>, Error> {
     let (view, secret) = (head.view(), SecretKey::new(secret));
-    match Claim::read(&view)? {
-        Claim::Anonymous => PayloadHash::of_anonymous(view.headers).map(|_| None),
-        Claim::Signed(claim) => {
+    match Claim::parse(&view)? {
+        Claim::Anonymous => PayloadHash::for_anonymous(view.headers).map(|_| None),
+        Claim::V4(claim) => {
             let key = SigningKey::derive(&secret, claim.scope().clone());
             let endpoint = Endpoint::s3(Some("us-east-1"));
             claim.verify(&view, &key, endpoint, now()).map(Some)
         }
-        Claim::Version2(claim) => {
-            let bucket = Domains::new(["s3.test"]).bucket_in(view.headers);
+        Claim::V2(claim) => {
+            let bucket = Domains::new(["s3.test"]).bucket_from_headers(view.headers);
             claim
                 .verify(&view, bucket.as_deref(), &secret, now())
                 .map(Some)
@@ -48,7 +48,7 @@ fn verify(head: &Head, secret: &str) -> Result<Option<Verified>, Error> {
 /// Checks that the signature depends on the secret key and on the method.
 fn check_signature(head: &Head) -> Option<Verified> {
     let verified = verify(head, SECRET).ok()??;
-    verified.describe(&mut Context::default(), now());
+    verified.set_condition_keys(&mut ConditionValues::default(), now());
     assert!(verify(head, "other").is_err());
     let mut altered = head.clone();
     altered.method = match head.method {
@@ -104,8 +104,8 @@ pub(super) fn sigv2(input: &[u8]) -> Option<()> {
 pub(super) fn session_token(input: &[u8]) -> Option<()> {
     let key = SessionKey::new([7; 32]);
     if let Ok(text) = str::from_utf8(input) {
-        SessionKey::named_by(text);
-        assert!(key.open(text, now()).is_err());
+        SessionKey::key_id_of(text);
+        assert!(key.verify(text, now()).is_err());
     }
     let signed = format!("1.{}", URL_SAFE_NO_PAD.encode(input));
     let mac = Hmac::<Sha256>::new_from_slice(&[7; 32]).ok()?;
@@ -114,17 +114,17 @@ pub(super) fn session_token(input: &[u8]) -> Option<()> {
         "{signed}.{}",
         URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes())
     );
-    let (session, _) = key.open(&token, now()).ok()?;
-    assert!(session.ends_ms > now().as_millis());
+    let (session, _) = key.verify(&token, now()).ok()?;
+    assert!(session.expires_ms > now().as_millis());
     let (token, secret) = key.issue(1, &session);
-    assert_eq!(key.open(&token, now()), Ok((session, secret)));
+    assert_eq!(key.verify(&token, now()), Ok((session, secret)));
     Some(())
 }
 
 /// Verifies a Prometheus bearer token, given as its header and its claims on two lines.
 pub(super) fn metrics_token(input: &[u8]) -> Option<()> {
     let verify = |token: &str, secret: &str| {
-        auth::verify_scraper(token, now(), |_| Some(SecretKey::new(secret)))
+        auth::verify_metrics_token(token, now(), |_| Some(SecretKey::new(secret)))
     };
     let text = str::from_utf8(input).ok()?;
     assert!(verify(text, SECRET).is_none());
@@ -145,28 +145,29 @@ pub(super) fn metrics_token(input: &[u8]) -> Option<()> {
 pub(super) fn policy(input: &[u8]) -> Option<()> {
     let mut lines = str::from_utf8(input).ok()?.lines();
     let text = lines.next()?;
-    let policy = Policy::of_bucket(text, &bucket()).or_else(|_| Policy::of_identity(text));
+    let policy =
+        Policy::parse_for_bucket(text, &bucket()).or_else(|_| Policy::parse_for_identity(text));
     let policy = Arc::new(policy.ok()?);
     let _ = Policy::validate_for_bucket(text, &bucket());
     let _ = Policy::validate_for_identity(text);
     policy.is_public();
-    policy.speaks_of(&bucket());
+    policy.mentions_bucket(&bucket());
 
     let key = ObjectKey::parse(lines.next()?).ok()?;
-    let mut context = Context::default();
+    let mut context = ConditionValues::default();
     for (name, value) in lines.filter_map(|line| line.split_once('=')) {
         context.set(name, value);
     }
     let verified = verify(&sign(Head::parse(b"GET /\nhost:h")?), SECRET).ok()??;
-    let identity = Identity::of(&verified, Owner::User("user".to_owned()), None);
-    let policies = |user: Arc<Policy>| Say {
+    let identity = Identity::from_verified(&verified, Owner::User("user".to_owned()), None);
+    let policies = |user: Arc<Policy>| PolicySet {
         user: [user].into(),
         bucket: Some(Arc::clone(&policy)),
-        ..Say::default()
+        ..PolicySet::default()
     };
     let allow_all = r#"{"Version":"2012-10-17","Statement":[
         {"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::*"}]}"#;
-    let allow_all = Arc::new(Policy::of_identity(allow_all).expect("a valid policy"));
+    let allow_all = Arc::new(Policy::parse_for_identity(allow_all).expect("a valid policy"));
     for (action, resource) in [
         (Action::GetObject, Resource::Object(bucket(), key)),
         (Action::ListBucket, Resource::Bucket(bucket())),
@@ -190,9 +191,9 @@ pub(super) fn policy(input: &[u8]) -> Option<()> {
 pub(super) fn admin_encryption(input: &[u8]) -> Option<()> {
     const KEY: [u8; 32] = [7; 32];
     if input.len() <= 40 || input[32] > 2 {
-        assert!(auth::open_document(&SecretKey::new(SECRET), input).is_none());
+        assert!(auth::decrypt_payload(&SecretKey::new(SECRET), input).is_none());
     }
-    assert!(auth::open_once(&KEY, input).is_none());
+    assert!(auth::decrypt_with_one_time_key(&KEY, input).is_none());
 
     let ([a, b, c, d], pattern) = input.split_first_chunk()?;
     // Most payloads are short. Others end near the boundary of the first or second 16 KiB chunk.
@@ -200,14 +201,17 @@ pub(super) fn admin_encryption(input: &[u8]) -> Option<()> {
         1 | 2 => usize::from(*a) * (16 << 10) + usize::from(*b) - 128,
         _ => usize::from(*b),
     };
-    let mut plain = pattern.to_vec();
-    plain.resize(len, 0);
-    let mut sealed = auth::seal_once(&KEY, &plain)?;
-    assert!(auth::open_once(&KEY, &sealed).is_some_and(|opened| *opened == plain));
-    let at = usize::from(u16::from_be_bytes([*c, *d])) % sealed.len();
-    assert!(auth::open_once(&KEY, &sealed[..at]).is_none());
-    sealed[at] ^= 1;
-    assert!(auth::open_once(&KEY, &sealed).is_none());
+    let mut plaintext = pattern.to_vec();
+    plaintext.resize(len, 0);
+    let mut ciphertext = auth::encrypt_with_one_time_key(&KEY, &plaintext)?;
+    assert!(
+        auth::decrypt_with_one_time_key(&KEY, &ciphertext)
+            .is_some_and(|decrypted| *decrypted == plaintext)
+    );
+    let offset = usize::from(u16::from_be_bytes([*c, *d])) % ciphertext.len();
+    assert!(auth::decrypt_with_one_time_key(&KEY, &ciphertext[..offset]).is_none());
+    ciphertext[offset] ^= 1;
+    assert!(auth::decrypt_with_one_time_key(&KEY, &ciphertext).is_none());
     Some(())
 }
 

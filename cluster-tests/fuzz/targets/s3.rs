@@ -6,9 +6,9 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use s3wire::{
+use s3_types::{
     ChecksumAlgorithm, ChunkEvent, ChunkedDecoder, DeleteOutcome, Deleted, Domains, Element,
-    ErrorCode, Form, FormFile, Framing, Op, Owner, Tagged,
+    ErrorCode, Form, FormFile, Framing, Op, Owner, TagTarget,
 };
 use types::{BucketName, Timestamp};
 
@@ -71,7 +71,8 @@ pub(super) fn request(input: &[u8]) -> Option<()> {
     const SIZE: u64 = 1000;
     let head = Head::parse(input)?;
     let (view, domains) = (head.view(), Domains::new(["s3.test"]));
-    let request = match s3wire::parse(view.method, view.path, view.query, view.headers, &domains) {
+    let request = match s3_types::parse(view.method, view.path, view.query, view.headers, &domains)
+    {
         Ok(request) => request,
         Err(error) => {
             // An error may quote the request, with each byte escaped.
@@ -85,7 +86,7 @@ pub(super) fn request(input: &[u8]) -> Option<()> {
             let _ = read.conditions.check("etag", now());
             read.range.and_then(|range| range.resolve(SIZE).ok())
         }
-        Op::UploadPartCopy(copy) => copy.range.and_then(|range| range.within(SIZE).ok()),
+        Op::UploadPartCopy(copy) => copy.range.and_then(|range| range.resolve(SIZE).ok()),
         _ => None,
     };
     assert!(range.is_none_or(|range| range.start < range.end && range.end <= SIZE));
@@ -137,36 +138,36 @@ pub(super) fn aws_chunked(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn check_tagging(input: &[u8], of: Tagged) -> Option<()> {
-    let tags = s3wire::parse_tagging(input, of).ok()?;
-    let text = s3wire::tagging(&tags);
-    assert_eq!(s3wire::parse_tagging(text.as_bytes(), of), Ok(tags));
+fn check_tagging(input: &[u8], kind: TagTarget) -> Option<()> {
+    let tags = s3_types::parse_tagging(input, kind).ok()?;
+    let text = s3_types::tagging(&tags);
+    assert_eq!(s3_types::parse_tagging(text.as_bytes(), kind), Ok(tags));
     Some(())
 }
 
 fn check_encryption(input: &[u8]) -> Option<()> {
-    let encryption = s3wire::parse_encryption(input).ok()?;
-    let text = s3wire::encryption_configuration(&encryption);
-    assert!(s3wire::parse_encryption(text.as_bytes()).is_ok());
+    let encryption = s3_types::parse_encryption(input).ok()?;
+    let text = s3_types::encryption_configuration(&encryption);
+    assert!(s3_types::parse_encryption(text.as_bytes()).is_ok());
     Some(())
 }
 
 /// Checks that no key can add elements to the response that repeats it.
 fn check_delete(input: &[u8]) -> Option<()> {
-    let entries = s3wire::parse_delete(input).ok()?.entries;
+    let entries = s3_types::parse_delete(input).ok()?.entries;
     let outcomes = entries.iter().map(|entry| DeleteOutcome {
         key: &entry.key,
         version: entry.version.as_deref(),
-        result: entry.object.clone().map(|_| Deleted::Gone),
+        result: entry.object.clone().map(|_| Deleted::Removed),
     });
-    let text = s3wire::delete_result(&outcomes.collect::<Vec<_>>(), false);
+    let text = s3_types::delete_result(&outcomes.collect::<Vec<_>>(), false);
     let response = Element::parse(text.as_bytes(), "DeleteResult", usize::MAX);
     assert_eq!(response.map(|root| root.children.len()), Ok(entries.len()));
     Some(())
 }
 
 fn check_complete(input: &[u8]) -> Option<()> {
-    let parts = s3wire::parse_complete(input).ok()?;
+    let parts = s3_types::parse_complete(input).ok()?;
     assert!(parts.is_sorted_by(|a, b| a.number < b.number));
     Some(())
 }
@@ -175,11 +176,13 @@ fn check_complete(input: &[u8]) -> Option<()> {
 pub(super) fn xml(input: &[u8]) -> Option<()> {
     check_delete(input)
         .or_else(|| check_complete(input))
-        .or_else(|| check_tagging(input, Tagged::Object).or(check_tagging(input, Tagged::Bucket)))
+        .or_else(|| {
+            check_tagging(input, TagTarget::Object).or(check_tagging(input, TagTarget::Bucket))
+        })
         .or_else(|| check_encryption(input))
-        .or_else(|| s3wire::parse_versioning(input).ok().map(drop))
-        .or_else(|| s3wire::parse_create_bucket(input).ok().map(drop))
-        .or_else(|| s3wire::parse_acl(input, &owner()).ok())
+        .or_else(|| s3_types::parse_versioning(input).ok().map(drop))
+        .or_else(|| s3_types::parse_create_bucket(input).ok().map(drop))
+        .or_else(|| s3_types::parse_acl(input, &owner()).ok())
 }
 
 /// Returns the file of a form, if the server has buffered `ahead` bytes of it.
@@ -206,25 +209,25 @@ pub(super) fn post_form(input: &[u8]) -> Option<()> {
     let form = Form::parse(&headers, body).ok()??;
     for len in (0..body.len()).step_by(piece_len).take(8) {
         let partial = Form::parse(&headers, &body[..len]).expect("a prefix of a valid form");
-        assert_eq!(partial.is_some(), len >= form.file_at);
+        assert_eq!(partial.is_some(), len >= form.file_offset);
         assert!(partial.is_none_or(|partial| partial.fields == form.fields));
     }
 
-    let rest = &body[form.file_at..];
+    let rest = &body[form.file_offset..];
     let buffered = read_form_file(&form, rest, rest.len(), usize::MAX);
     assert_eq!(read_form_file(&form, rest, rest.len(), piece_len), buffered);
     // A file that is not buffered must be the last field, and is rejected otherwise.
     let streamed = read_form_file(&form, rest, 0, piece_len);
     assert!(streamed.is_none() || streamed == buffered);
 
-    if let Some(claim) = FormClaim::read(&form.fields).ok()? {
+    if let Some(claim) = FormClaim::parse(&form.fields).ok()? {
         claim
             .verify(&SecretKey::new("secret"), Endpoint::s3(None))
             .ok()?;
     }
-    form.check(&bucket(), now()).ok()?;
+    form.check_policy(&bucket(), now()).ok()?;
     let headers = form.headers(&headers).ok()?;
-    s3wire::parse(
+    s3_types::parse(
         &Method::PUT,
         "/bucket/key",
         "",
@@ -249,9 +252,9 @@ pub(super) fn post_policy(input: &[u8]) -> Option<()> {
     ] {
         form.fields.insert(name.to_owned(), value.to_owned());
     }
-    form.check(&bucket(), now()).ok()?;
+    form.check_policy(&bucket(), now()).ok()?;
     // The name is longer than any input, so the policy has no condition for it.
     form.fields.insert("a".repeat(input.len()), String::new());
-    assert!(form.check(&bucket(), now()).is_err());
+    assert!(form.check_policy(&bucket(), now()).is_err());
     Some(())
 }

@@ -15,25 +15,25 @@ const PACKAGES: usize = 1024;
 fn main() {
     let (key, nonce) = ([1; 32], [0; 12]);
     let portable = Aes256Gcm::new(&key.into());
-    let ours = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("it has 32 bytes"));
+    let aws_lc = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("it has 32 bytes"));
     println!("| the cipher alone | MiB/s | CPU ms for 64 MiB |\n|---|---:|---:|");
-    row("AWS-LC", |text| {
+    print_row("AWS-LC", |buffer| {
         let nonce = Nonce::assume_unique_for_key(nonce);
-        ours.seal_in_place_separate_tag(nonce, Aad::empty(), text)
+        aws_lc.seal_in_place_separate_tag(nonce, Aad::empty(), buffer)
     });
-    row("aes-gcm", |text| {
-        portable.encrypt_inout_detached(&nonce.into(), &[], text.into())
+    print_row("aes-gcm", |buffer| {
+        portable.encrypt_inout_detached(&nonce.into(), &[], buffer.into())
     });
 }
 
-fn row<T>(name: &str, seal: impl Fn(&mut [u8]) -> T) {
+fn print_row<T>(name: &str, encrypt: impl Fn(&mut [u8]) -> T) {
     let mut package = vec![0; 64 << 10];
     let round = |_| {
-        let began = Instant::now();
+        let started = Instant::now();
         for _ in 0..PACKAGES {
-            black_box(seal(&mut package));
+            black_box(encrypt(&mut package));
         }
-        began.elapsed()
+        started.elapsed()
     };
     let best = (0..20).map(round).min().unwrap_or_default().as_secs_f64();
     println!("| {name} | {:.0} | {:.1} |", 64.0 / best, best * 1e3);

@@ -12,21 +12,21 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, Subcommand};
 use cluster_tests::crash::operation::cases;
 use cluster_tests::crash::oracle::Oracle;
-use cluster_tests::crash::process::{Crash, LIES, Server};
-use cluster_tests::crash::steps::{self, Lane};
+use cluster_tests::crash::process::{CrashMode, FAKE_SYNC_TRACER, ServerProcess};
+use cluster_tests::crash::steps::{self, Worker};
 use cluster_tests::crash::syncs;
-use cluster_tests::crash::verify::{end_uploads, verify};
-use cluster_tests::crash::workload::{BUCKET, Cycle, Wrong, held, work};
+use cluster_tests::crash::verify::{close_uploads, verify};
+use cluster_tests::crash::workload::{BUCKET, Cycle, Violation, lock, run_client};
 use cluster_tests::load::body::{Bodies, splitmix};
-use cluster_tests::load::wire::{Body, Request, Want};
+use cluster_tests::load::connection::{Body, BodyHandling, Request};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// What failed where a server does not start any more.
-const RESTART: &str = "restart";
+const RESTART_CONTEXT: &str = "restart";
 /// Older keys that are read after each crash beside those just written.
-const SAMPLE: usize = 64;
+const SAMPLED_KEYS: usize = 64;
 
 /// Crashes of the real server under mixed load. The last line says how many cycles passed.
 #[derive(Debug, Parser)]
@@ -40,7 +40,7 @@ enum Command {
     /// `kill -9` on four directories.
     Kill {
         #[command(flatten)]
-        run: Run,
+        args: WorkloadArgs,
         /// How often.
         #[arg(long, default_value_t = 100)]
         cycles: u64,
@@ -49,11 +49,11 @@ enum Command {
         data: Option<PathBuf>,
     },
     /// A crash at every durable step of every operation, with every number of drives done.
-    Steps(StepsRun),
+    Steps(StepsArgs),
     /// A power cut of four XFS mounts at once, then `kill -9`. Needs root and xfs_io.
     Power {
         #[command(flatten)]
-        run: Run,
+        args: WorkloadArgs,
         /// How often.
         #[arg(long, default_value_t = 30)]
         cuts: u64,
@@ -62,7 +62,7 @@ enum Command {
         mounts: PathBuf,
         /// Whether the server's syncs are done.
         #[arg(long, default_value = "done")]
-        syncs: Syncs,
+        syncs: SyncMode,
     },
     /// The syncs of one PUT, compared with a golden file. Needs strace.
     Syncs {
@@ -76,7 +76,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct StepsRun {
+struct StepsArgs {
     /// The server's binary.
     #[arg(long)]
     server: PathBuf,
@@ -90,7 +90,7 @@ struct StepsRun {
     power: bool,
     /// Whether the server's syncs are done.
     #[arg(long, default_value = "done")]
-    syncs: Syncs,
+    syncs: SyncMode,
     /// Servers at once.
     #[arg(long, default_value_t = 4)]
     lanes: u64,
@@ -103,7 +103,7 @@ struct StepsRun {
 }
 
 #[derive(Debug, clap::Args)]
-struct Run {
+struct WorkloadArgs {
     /// The server's binary.
     #[arg(long)]
     server: PathBuf,
@@ -120,7 +120,7 @@ struct Run {
 
 /// Whether the system does what a sync asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Syncs {
+enum SyncMode {
     /// As always.
     Done,
     /// Under strace, every sync says that it was done and is not. Then the cuts must be seen to
@@ -130,7 +130,7 @@ enum Syncs {
 
 /// Which keys a cycle reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum VerifyScope {
     /// Those just written and a sample of the others.
     Sample,
     /// Every key of the run.
@@ -138,107 +138,107 @@ enum Reach {
 }
 
 /// A run: the server, the oracle and the source of chance.
-struct Bench {
-    run: Run,
-    crash: Crash,
-    syncs: Syncs,
-    server: Server,
+struct CrashTest {
+    args: WorkloadArgs,
+    crash: CrashMode,
+    syncs: SyncMode,
+    server: ServerProcess,
     bodies: Bodies,
     oracle: Arc<Mutex<Oracle>>,
-    random: u64,
+    rng: u64,
 }
 
 fn main() -> Result<()> {
     match Arguments::parse().command {
-        Command::Kill { run, cycles, data } => {
+        Command::Kill { args, cycles, data } => {
             let default = format!("crash-{}", std::process::id());
-            let home = data.unwrap_or_else(|| std::env::temp_dir().join(default));
-            let outcome = start(run, Crash::Kill, &home, cycles);
+            let dir = data.unwrap_or_else(|| std::env::temp_dir().join(default));
+            let outcome = run_and_check(args, CrashMode::Kill, &dir, cycles);
             match &outcome {
-                Ok(()) => fs::remove_dir_all(&home)?,
-                Err(_) => say(&format!("the data stays in {}", home.display())),
+                Ok(()) => fs::remove_dir_all(&dir)?,
+                Err(_) => print_line(&format!("the data stays in {}", dir.display())),
             }
             outcome
         }
-        Command::Steps(run) => steps(&run),
+        Command::Steps(args) => run_steps(&args),
         Command::Syncs { server, data } => {
             fs::create_dir_all(&data)?;
             let data = fs::canonicalize(data)?;
-            let (bodies, traced) = (Bodies::new(), Server::new(&server, &data)?);
+            let (bodies, traced) = (Bodies::new(), ServerProcess::new(&server, &data)?);
             let runtime = Builder::new_multi_thread().enable_all().build()?;
             runtime.block_on(syncs::run(traced, &data, &bodies))?;
-            say("the syncs of a PUT are as they should be");
+            print_line("the syncs of a PUT are as they should be");
             fs::remove_dir_all(data)?;
             Ok(())
         }
         Command::Power {
-            run,
+            args,
             cuts,
             mounts,
-            syncs: Syncs::Done,
-        } => start(run, Crash::Power, &mounts, cuts),
+            syncs: SyncMode::Done,
+        } => run_and_check(args, CrashMode::Power, &mounts, cuts),
         Command::Power {
-            run, cuts, mounts, ..
+            args, cuts, mounts, ..
         } => {
-            let lost = bench(run, Crash::Power, &mounts, Syncs::Lied, cuts)?.lost;
+            let lost = run_test(args, CrashMode::Power, &mounts, SyncMode::Lied, cuts)?.lost;
             ensure!(lost > 0, "{cuts} cuts did not see that nothing was synced");
-            say(&format!("seen: {lost} lost without syncs"));
+            print_line(&format!("seen: {lost} lost without syncs"));
             Ok(())
         }
     }
 }
 
-fn steps(run: &StepsRun) -> Result<()> {
-    let seed = seed(run.seed)?;
-    let crash = match run.power {
-        true => Crash::Power,
-        false => Crash::Kill,
+fn run_steps(args: &StepsArgs) -> Result<()> {
+    let seed = choose_seed(args.seed)?;
+    let crash = match args.power {
+        true => CrashMode::Power,
+        false => CrashMode::Kill,
     };
-    let how = (crash, run.syncs == Syncs::Lied);
-    let lane = |number: u64| {
-        let home = run.data.join(number.to_string());
-        Lane::new(&run.server, &home, how, seed + number)
+    let mode = (crash, args.syncs == SyncMode::Lied);
+    let new_worker = |number: u64| {
+        let dir = args.data.join(number.to_string());
+        Worker::new(&args.server, &dir, mode, seed + number)
     };
-    let lanes = (1..=run.lanes).map(lane).collect::<Result<_>>()?;
-    let report = steps::run(lanes, cases(run.every, seed), say);
-    let report = report.with_context(|| format!("the data stays in {}", run.data.display()))?;
+    let workers = (1..=args.lanes).map(new_worker).collect::<Result<_>>()?;
+    let report = steps::run(workers, cases(args.every, seed), print_line);
+    let report = report.with_context(|| format!("the data stays in {}", args.data.display()))?;
     let (mut crashes, mut missed) = (0, 0);
-    for (operation, (died, passed)) in &report.operations {
-        say(&format!(
-            "{operation}: {died} crashes, {passed} places not passed"
+    for (operation, (crashed, unreached)) in &report.operations {
+        print_line(&format!(
+            "{operation}: {crashed} crashes, {unreached} places not passed"
         ));
-        (crashes, missed) = (crashes + died, missed + passed);
+        (crashes, missed) = (crashes + crashed, missed + unreached);
     }
     let lost = report
-        .wrong
+        .violations
         .iter()
-        .filter(|said| matches!(said, Wrong::Lost(_)));
-    let (lost, wrong) = (lost.count(), report.wrong.len());
-    say(&format!(
+        .filter(|violation| matches!(violation, Violation::Inconsistent(_)));
+    let (lost, violations) = (lost.count(), report.violations.len());
+    print_line(&format!(
         "{crashes} crashes, {missed} places not passed, {lost} lost or wrong, {} refused",
-        wrong - lost
+        violations - lost
     ));
-    match run.syncs {
-        Syncs::Done => ensure!(wrong == 0, "the data stays in {}", run.data.display()),
-        Syncs::Lied => ensure!(lost > 0, "nobody saw that nothing was synced"),
+    match args.syncs {
+        SyncMode::Done => ensure!(violations == 0, "the data stays in {}", args.data.display()),
+        SyncMode::Lied => ensure!(lost > 0, "nobody saw that nothing was synced"),
     }
-    if crash == Crash::Kill {
-        fs::remove_dir_all(&run.data)?;
+    if crash == CrashMode::Kill {
+        fs::remove_dir_all(&args.data)?;
     }
     Ok(())
 }
 
-fn seed(given: Option<u64>) -> Result<u64> {
+fn choose_seed(given: Option<u64>) -> Result<u64> {
     let seed = match given {
         Some(seed) => seed,
         None => u64::from(SystemTime::now().duration_since(UNIX_EPOCH)?.subsec_nanos()),
     };
-    say(&format!("seed {seed}"));
+    print_line(&format!("seed {seed}"));
     Ok(seed)
 }
 
-fn start(run: Run, crash: Crash, home: &Path, cycles: u64) -> Result<()> {
-    let failed = bench(run, crash, home, Syncs::Done, cycles)?.failed;
+fn run_and_check(args: WorkloadArgs, crash: CrashMode, dir: &Path, cycles: u64) -> Result<()> {
+    let failed = run_test(args, crash, dir, SyncMode::Done, cycles)?.failed;
     ensure!(failed == 0, "{failed} of {cycles} cycles broke a promise");
     Ok(())
 }
@@ -249,164 +249,181 @@ struct Counts {
     passed: u64,
     failed: u64,
     lost: usize,
-    refused: usize,
+    unavailable: usize,
 }
 
-fn bench(run: Run, crash: Crash, home: &Path, syncs: Syncs, cycles: u64) -> Result<Counts> {
-    let seed = seed(run.seed)?;
+fn run_test(
+    args: WorkloadArgs,
+    crash: CrashMode,
+    dir: &Path,
+    syncs: SyncMode,
+    cycles: u64,
+) -> Result<Counts> {
+    let seed = choose_seed(args.seed)?;
     let bodies = Bodies::new();
-    let mut bench = Bench {
-        server: Server::new(&run.server, home)?,
+    let mut test = CrashTest {
+        server: ServerProcess::new(&args.server, dir)?,
         oracle: Arc::new(Mutex::new(Oracle::new(seed, bodies.clone()))),
-        random: seed,
-        run,
+        rng: seed,
+        args,
         crash,
         syncs,
         bodies,
     };
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).enable_all().build()?;
-    runtime.block_on(bench.cycles(cycles))
+    runtime.block_on(test.run_cycles(cycles))
 }
 
-impl Bench {
-    async fn cycles(&mut self, cycles: u64) -> Result<Counts> {
+impl CrashTest {
+    async fn run_cycles(&mut self, cycles: u64) -> Result<Counts> {
         self.server.spawn()?;
-        self.server.ready(&self.bodies).await?;
-        self.make_bucket().await?;
-        if self.syncs == Syncs::Lied {
+        self.server.wait_until_ready(&self.bodies).await?;
+        self.create_bucket().await?;
+        if self.syncs == SyncMode::Lied {
             // The bucket is there for good; what follows is not.
             self.server.kill()?;
-            self.server.trace(LIES.map(str::to_owned).into());
+            self.server
+                .set_tracer(FAKE_SYNC_TRACER.map(str::to_owned).into());
             self.server.spawn()?;
-            self.server.ready(&self.bodies).await?;
+            self.server.wait_until_ready(&self.bodies).await?;
         }
         let mut counts = Counts::default();
         for number in 1..=cycles {
-            let reach = match number {
-                last if last == cycles => Reach::All,
-                _ => Reach::Sample,
+            let scope = match number {
+                last if last == cycles => VerifyScope::All,
+                _ => VerifyScope::Sample,
             };
-            let wrong = match self.cycle(number, reach).await {
-                Ok(wrong) => wrong,
-                Err(error) if self.syncs == Syncs::Lied && error.to_string() == RESTART => {
-                    say(&format!("cycle {number}: {error:#}: all is lost"));
+            let violations = match self.run_cycle(number, scope).await {
+                Ok(violations) => violations,
+                Err(error)
+                    if self.syncs == SyncMode::Lied && error.to_string() == RESTART_CONTEXT =>
+                {
+                    print_line(&format!("cycle {number}: {error:#}: all is lost"));
                     counts.lost += 1;
                     counts.failed += 1;
                     break;
                 }
                 Err(error) => {
-                    let log = self.server.log();
-                    say(&format!("cycle {number}: {error:#}; see {}", log.display()));
+                    let log = self.server.log_path();
+                    print_line(&format!("cycle {number}: {error:#}; see {}", log.display()));
                     let Counts { passed, failed, .. } = counts;
-                    say(&format!("{passed} passed, {} failed", failed + 1));
+                    print_line(&format!("{passed} passed, {} failed", failed + 1));
                     bail!("the run ended early");
                 }
             };
-            for said in wrong.iter().take(20) {
-                say(&format!("cycle {number}: {said:?}"));
+            for violation in violations.iter().take(20) {
+                print_line(&format!("cycle {number}: {violation:?}"));
             }
-            let gone = wrong.iter().filter(|said| matches!(said, Wrong::Lost(_)));
-            let gone = gone.count();
-            counts.lost += gone;
-            counts.refused += wrong.len() - gone;
-            if wrong.is_empty() {
+            let newly_lost = violations
+                .iter()
+                .filter(|violation| matches!(violation, Violation::Inconsistent(_)));
+            let newly_lost = newly_lost.count();
+            counts.lost += newly_lost;
+            counts.unavailable += violations.len() - newly_lost;
+            if violations.is_empty() {
                 counts.passed += 1;
             } else {
                 counts.failed += 1;
             }
         }
-        let (lost, refused) = (counts.lost, counts.refused);
-        say(&format!("{lost} lost or wrong, {refused} refused"));
-        say(&format!(
+        let (lost, unavailable) = (counts.lost, counts.unavailable);
+        print_line(&format!("{lost} lost or wrong, {unavailable} refused"));
+        print_line(&format!(
             "{} passed, {} failed",
             counts.passed, counts.failed
         ));
         Ok(counts)
     }
 
-    async fn make_bucket(&self) -> Result<()> {
+    async fn create_bucket(&self) -> Result<()> {
         let path = format!("/{BUCKET}");
         let request = Request {
             body: Body::Text(""),
             ..Request::new("PUT", &path)
         };
         let mut connection = self.server.connection(&self.bodies);
-        let reply = connection.exchange(&request, Want::Text).await?;
-        match reply.status {
+        let response = connection
+            .round_trip(&request, BodyHandling::Collect)
+            .await?;
+        match response.status {
             200 => Ok(()),
             status => bail!(
                 "no bucket: {status} {}",
-                String::from_utf8_lossy(&reply.text)
+                String::from_utf8_lossy(&response.body)
             ),
         }
     }
 
     /// Load, crash, restart, verdict.
-    async fn cycle(&mut self, number: u64, reach: Reach) -> Result<Vec<Wrong>> {
+    async fn run_cycle(&mut self, number: u64, scope: VerifyScope) -> Result<Vec<Violation>> {
         let cycle = Arc::new(Cycle {
             number,
             oracle: Arc::clone(&self.oracle),
             crashing: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
-            slowed: AtomicU64::new(0),
-            wrong: Mutex::new(Vec::new()),
+            throttled: AtomicU64::new(0),
+            violations: Mutex::new(Vec::new()),
         });
         let mut clients = JoinSet::new();
-        for client in 0..self.run.clients {
-            let random = splitmix(&mut self.random);
+        for client in 0..self.args.clients {
+            let rng = splitmix(&mut self.rng);
             let connection = self.server.connection(&self.bodies);
-            clients.spawn(work(Arc::clone(&cycle), client, random, connection));
+            clients.spawn(run_client(Arc::clone(&cycle), client, rng, connection));
         }
-        let millis = 10 + splitmix(&mut self.random) % self.run.millis.max(1);
+        let millis = 10 + splitmix(&mut self.rng) % self.args.millis.max(1);
         sleep(Duration::from_millis(millis)).await;
         cycle.crashing.store(true, Ordering::SeqCst);
         self.server.crash(self.crash)?;
         clients.join_all().await;
         self.server.spawn()?;
         // One restart in eight is itself interrupted.
-        if splitmix(&mut self.random).is_multiple_of(8) {
-            sleep(Duration::from_micros(splitmix(&mut self.random) % 60_000)).await;
+        if splitmix(&mut self.rng).is_multiple_of(8) {
+            sleep(Duration::from_micros(splitmix(&mut self.rng) % 60_000)).await;
             self.server.crash(self.crash)?;
             self.server.spawn()?;
         }
-        let ready = self.server.ready(&self.bodies).await.context(RESTART)?;
-        let keys = self.chosen(reach);
+        let ready = self
+            .server
+            .wait_until_ready(&self.bodies)
+            .await
+            .context(RESTART_CONTEXT)?;
+        let keys = self.keys_to_verify(scope);
         let mut connection = self.server.connection(&self.bodies);
-        let mut oracle = held(&self.oracle);
-        let random = &mut self.random;
+        let mut oracle = lock(&self.oracle);
+        let rng = &mut self.rng;
         let found = tokio::task::block_in_place(|| {
             tokio::runtime::Handle::current().block_on(async {
                 let mut found = verify(&mut oracle, &mut connection, &keys).await;
-                found.extend(end_uploads(&mut oracle, &mut connection, random).await);
+                found.extend(close_uploads(&mut oracle, &mut connection, rng).await);
                 found
             })
         });
         drop(oracle);
-        let mut wrong = std::mem::take(&mut *held(&cycle.wrong));
-        wrong.extend(found);
-        say(&format!(
+        let mut violations = std::mem::take(&mut *lock(&cycle.violations));
+        violations.extend(found);
+        print_line(&format!(
             "cycle {number}: {millis} ms, {} acknowledged, {} slowed, ready in {ready:?}, {} keys read",
             cycle.acknowledged.load(Ordering::Relaxed),
-            cycle.slowed.load(Ordering::Relaxed),
+            cycle.throttled.load(Ordering::Relaxed),
             keys.len(),
         ));
-        Ok(wrong)
+        Ok(violations)
     }
 
-    fn chosen(&mut self, reach: Reach) -> Vec<String> {
-        let oracle = held(&self.oracle);
+    fn keys_to_verify(&mut self, scope: VerifyScope) -> Vec<String> {
+        let oracle = lock(&self.oracle);
         let keys = oracle.keys();
-        if reach == Reach::All {
+        if scope == VerifyScope::All {
             return keys;
         }
-        let mut chosen: BTreeSet<_> = oracle.touched().into_iter().collect();
-        for _ in 0..SAMPLE {
-            let at = splitmix(&mut self.random) % (keys.len() as u64).max(1);
+        let mut chosen: BTreeSet<_> = oracle.dirty_keys().into_iter().collect();
+        for _ in 0..SAMPLED_KEYS {
+            let index = splitmix(&mut self.rng) % (keys.len() as u64).max(1);
             chosen.extend(
-                usize::try_from(at)
+                usize::try_from(index)
                     .ok()
-                    .and_then(|at| keys.get(at))
+                    .and_then(|index| keys.get(index))
                     .cloned(),
             );
         }
@@ -415,6 +432,6 @@ impl Bench {
 }
 
 #[expect(clippy::print_stdout, reason = "a program whose output is its result")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

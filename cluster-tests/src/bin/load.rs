@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
-use cluster_tests::load::bare;
+use cluster_tests::load::baseline_server;
 use cluster_tests::load::body::Bodies;
-use cluster_tests::load::commit_files::{self, Commits};
-use cluster_tests::load::list::{self, Listing};
+use cluster_tests::load::commit_files::{self, CommitFilesArgs};
+use cluster_tests::load::connection::{Body, BodyHandling, Request};
+use cluster_tests::load::list::{self, ListArgs};
 use cluster_tests::load::md5;
 use cluster_tests::load::report::Report;
-use cluster_tests::load::run::{self, Op, Server, Work};
-use cluster_tests::load::wire::{Body, Request, Want};
+use cluster_tests::load::run::{self, Op, ServerArgs, Workload};
 use tokio::runtime::Builder;
 
 /// A lean S3 load generator.
@@ -31,7 +31,7 @@ enum Command {
     /// Create a bucket; one that exists is fine.
     Bucket {
         #[command(flatten)]
-        server: Server,
+        server: ServerArgs,
         /// Its name.
         #[arg(long, default_value = "bench")]
         bucket: String,
@@ -42,16 +42,16 @@ enum Command {
         #[arg(value_enum)]
         op: Op,
         #[command(flatten)]
-        server: Server,
+        server: ServerArgs,
         #[command(flatten)]
-        work: Work,
+        work: Workload,
     },
     /// List a whole bucket, or one page repeatedly.
     List {
         #[command(flatten)]
-        server: Server,
+        server: ServerArgs,
         #[command(flatten)]
-        listing: Listing,
+        listing: ListArgs,
     },
     /// Serve as a bare hyper server: PUT sink, GET source.
     Bare {
@@ -77,7 +77,7 @@ enum Command {
     /// Commit a file per object on several directories.
     CommitFiles {
         #[command(flatten)]
-        commits: Commits,
+        commits: CommitFilesArgs,
         /// Remove the directories afterwards.
         #[arg(long)]
         clean: bool,
@@ -87,11 +87,11 @@ enum Command {
 fn main() -> Result<()> {
     let Arguments { json, command } = Arguments::parse();
     match command {
-        Command::Bucket { server, bucket } => bucket_made(&server, &bucket),
-        Command::Run { op, server, work } => show(json, &run::run(&server, op, &work)?),
+        Command::Bucket { server, bucket } => ensure_bucket(&server, &bucket),
+        Command::Run { op, server, work } => print_report(json, &run::run(&server, op, &work)?),
         Command::List { server, listing } => {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            show(json, &runtime.block_on(list::walk(&server, &listing))?)
+            print_report(json, &runtime.block_on(list::run(&server, &listing))?)
         }
         Command::Bare {
             address,
@@ -99,13 +99,13 @@ fn main() -> Result<()> {
             directory,
             threads,
         } => {
-            let answers = bare::Answers { size, directory };
+            let config = baseline_server::BaselineConfig { size, directory };
             let mut builder = Builder::new_multi_thread();
             let runtime = builder.worker_threads(threads).enable_all().build()?;
-            Ok(runtime.block_on(bare::serve(address, answers))?)
+            Ok(runtime.block_on(baseline_server::serve(address, config))?)
         }
         Command::Md5 { seconds } => {
-            say(&format!(
+            print_line(&format!(
                 "{:.1}",
                 md5::rate(Duration::from_secs_f64(seconds))
             ));
@@ -113,7 +113,7 @@ fn main() -> Result<()> {
         }
         Command::CommitFiles { commits, clean } => {
             let report = commit_files::run(&commits)?;
-            show(json, &report)?;
+            print_report(json, &report)?;
             let removed: &[PathBuf] = if clean { &commits.directories } else { &[] };
             removed.iter().try_for_each(std::fs::remove_dir_all)?;
             Ok(())
@@ -121,7 +121,7 @@ fn main() -> Result<()> {
     }
 }
 
-fn bucket_made(server: &Server, bucket: &str) -> Result<()> {
+fn ensure_bucket(server: &ServerArgs, bucket: &str) -> Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let path = format!("/{bucket}");
     let request = Request {
@@ -129,23 +129,26 @@ fn bucket_made(server: &Server, bucket: &str) -> Result<()> {
         ..Request::new("PUT", &path)
     };
     let mut connection = server.connection(0, &Bodies::new());
-    let reply = runtime.block_on(connection.exchange(&request, Want::Text))?;
-    match reply.status {
+    let response = runtime.block_on(connection.round_trip(&request, BodyHandling::Collect))?;
+    match response.status {
         200 | 409 => Ok(()),
-        status => bail!("status {status}: {}", String::from_utf8_lossy(&reply.text)),
+        status => bail!(
+            "status {status}: {}",
+            String::from_utf8_lossy(&response.body)
+        ),
     }
 }
 
-fn show(json: bool, report: &Report) -> Result<()> {
+fn print_report(json: bool, report: &Report) -> Result<()> {
     if json {
-        say(&serde_json::to_string(report)?);
+        print_line(&serde_json::to_string(report)?);
     } else {
-        say(&report.to_string());
+        print_line(&report.to_string());
     }
     Ok(())
 }
 
 #[expect(clippy::print_stdout, reason = "a program whose output is its result")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::multipart::PART_MIN;
 use super::process::DRIVES;
+use super::requests::MIN_PART_SIZE;
 
 /// Bodies that ride in the log, and those that have files.
 const SMALL: u64 = 5_000;
@@ -11,13 +11,13 @@ const LARGE: u64 = 300_000;
 
 /// The places of the drive's engine where shard files are written, in the order of a write, and
 /// those of its log.
-const FILE_PLACES: [&str; 4] = [
+const FILE_FAILPOINTS: [&str; 4] = [
     "stage.before-sync",
     "stage.after-sync",
     "publish.before-sync",
     "publish.after-sync",
 ];
-const LOG_PLACES: [&str; 5] = [
+const LOG_FAILPOINTS: [&str; 5] = [
     "commit.before-write",
     "commit.before-sync",
     "commit.after-sync",
@@ -46,7 +46,7 @@ pub(super) enum Change {
 pub(super) struct Operation {
     pub(super) name: &'static str,
     /// Bytes of what the key holds before it, if anything.
-    pub(super) before: Option<u64>,
+    pub(super) initial_size: Option<u64>,
     pub(super) change: Change,
     /// How often each drive's log is written: each commit, and what is settled after the last.
     batches: u64,
@@ -54,13 +54,13 @@ pub(super) struct Operation {
 
 const fn operation(
     name: &'static str,
-    before: Option<u64>,
+    initial_size: Option<u64>,
     change: Change,
     batches: u64,
 ) -> Operation {
     Operation {
         name,
-        before,
+        initial_size,
         change,
         batches,
     }
@@ -79,7 +79,12 @@ const OPERATIONS: [Operation; 14] = [
     operation("tag-inline", Some(SMALL), Change::Tag, 2),
     operation("tag-file", Some(LARGE), Change::Tag, 2),
     // The mark, the object, the upload's end, the parts' rows, and what is settled.
-    operation("complete", None, Change::Complete(&[PART_MIN, SMALL]), 5),
+    operation(
+        "complete",
+        None,
+        Change::Complete(&[MIN_PART_SIZE, SMALL]),
+        5,
+    ),
     operation("complete-over", Some(LARGE), Change::Complete(&[LARGE]), 5),
     operation("abort", Some(SMALL), Change::Abort(&[LARGE]), 3),
 ];
@@ -88,8 +93,8 @@ const OPERATIONS: [Operation; 14] = [
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
     pub(super) operation: Operation,
-    pub(super) place: &'static str,
-    pub(super) pass: u64,
+    pub(super) failpoint: &'static str,
+    pub(super) hit: u64,
     pub(super) drives: usize,
 }
 
@@ -104,38 +109,39 @@ impl Display for Case {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         let Self {
             operation,
-            place,
-            pass,
+            failpoint,
+            hit,
             drives,
         } = self;
-        write!(formatter, "{}/{place}/{pass}/{drives}", operation.name)
+        write!(formatter, "{}/{failpoint}/{hit}/{drives}", operation.name)
     }
 }
 
 impl Operation {
     fn cases(self) -> Vec<Case> {
         let files = match self.change {
-            Change::Put(size) | Change::Copy(size) if size == LARGE => &FILE_PLACES[..],
+            Change::Put(size) | Change::Copy(size) if size == LARGE => &FILE_FAILPOINTS[..],
             _ => &[],
         };
-        let files = files.iter().map(|place| (*place, 1));
-        let log = (1..=self.batches).flat_map(|pass| LOG_PLACES.map(|place| (place, pass)));
-        let at = |(place, pass)| {
+        let files = files.iter().map(|failpoint| (*failpoint, 1));
+        let log =
+            (1..=self.batches).flat_map(|hit| LOG_FAILPOINTS.map(|failpoint| (failpoint, hit)));
+        let cases_at = |(failpoint, hit)| {
             (0..DRIVES).map(move |drives| Case {
                 operation: self,
-                place,
-                pass,
+                failpoint,
+                hit,
                 drives,
             })
         };
-        files.chain(log).flat_map(at).collect()
+        files.chain(log).flat_map(cases_at).collect()
     }
 }
 
 /// All cases, or one in `every`, beginning by chance.
-pub fn cases(every: usize, chance: u64) -> Vec<Case> {
+pub fn cases(every: usize, seed: u64) -> Vec<Case> {
     let every = every.max(1);
-    let skipped = usize::try_from(chance % every as u64).unwrap_or(0);
+    let skipped = usize::try_from(seed % every as u64).unwrap_or(0);
     let all = OPERATIONS.into_iter().flat_map(Operation::cases);
     all.skip(skipped).step_by(every).collect()
 }
@@ -147,10 +153,10 @@ mod tests {
     use super::{Case, OPERATIONS, cases};
 
     #[test]
-    fn the_slices_of_all_chances_are_all_cases() {
+    fn samples_of_all_seeds_partition_the_cases() {
         let keys = |cases: Vec<Case>| cases.iter().map(Case::key).collect::<Vec<_>>();
         let all: BTreeSet<_> = keys(cases(1, 9)).into_iter().collect();
-        let slices = (0..7).flat_map(|chance| keys(cases(7, chance)));
+        let slices = (0..7).flat_map(|seed| keys(cases(7, seed)));
         let slices: Vec<_> = slices.collect();
         assert_eq!(slices.len(), all.len());
         assert_eq!(slices.into_iter().collect::<BTreeSet<_>>(), all);

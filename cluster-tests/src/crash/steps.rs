@@ -21,31 +21,31 @@ use anyhow::{Context, Result, bail};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use super::multipart::{self, Refused, ask};
 use super::operation::{Case, Change, Operation};
 use super::oracle::Oracle;
-use super::process::{Crash, DRIVES, LIES, Server};
-use super::uploads::Name;
-use super::verify::{end_uploads, verify};
-use super::workload::{BUCKET, Wrong, held, write};
+use super::process::{CrashMode, DRIVES, FAKE_SYNC_TRACER, ServerProcess};
+use super::requests::{self, RequestError, send};
+use super::uploads::UploadName;
+use super::verify::{close_uploads, verify};
+use super::workload::{BUCKET, Violation, lock, write};
 use crate::load::body::Bodies;
-use crate::load::wire::{Body, Connection, Request};
+use crate::load::connection::{Body, Connection, Request};
 
 /// An answer that takes longer is none.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a process may take to end after its answer: until what it settled is written, and
 /// drives that have nothing more to do are not waited for.
-const END: Duration = Duration::from_secs(3);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a run says how far it is.
-const SAY_EVERY: usize = 50;
+const PROGRESS_INTERVAL: usize = 50;
 
 /// What came of one case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     /// The process died at the place.
-    Died,
+    Crashed,
     /// The operation was done, and does not pass the place so often.
-    Passed,
+    NotReached,
 }
 
 /// What came of a run.
@@ -54,83 +54,83 @@ pub struct Report {
     /// Crashes and cases whose place was not passed, by operation.
     pub operations: BTreeMap<&'static str, (usize, usize)>,
     /// What was broken.
-    pub wrong: Vec<Wrong>,
+    pub violations: Vec<Violation>,
 }
 
 /// One server of a run, which takes one case after the other.
 #[derive(Debug)]
-pub struct Lane {
-    server: Server,
+pub struct Worker {
+    server: ServerProcess,
     trigger: PathBuf,
-    crash: Crash,
-    lied: bool,
+    crash: CrashMode,
+    fake_syncs: bool,
     bodies: Bodies,
     oracle: Oracle,
-    random: u64,
+    rng: u64,
     /// Keys whose tags were to be changed: whether they are known to have been.
     tagged: BTreeMap<String, bool>,
     crashes: usize,
-    wrong: Vec<Wrong>,
+    violations: Vec<Violation>,
 }
 
 /// What the lanes of a run share.
 #[derive(Debug)]
-struct Work {
+struct CaseQueue {
     cases: Mutex<VecDeque<Case>>,
     report: Mutex<Report>,
     total: usize,
-    say: fn(&str),
+    log: fn(&str),
 }
 
 /// Every case, on several servers at once.
 ///
 /// # Errors
 /// If a server does not start, does not die where it should, or refuses to prepare a case.
-pub fn run(lanes: Vec<Lane>, cases: Vec<Case>, say: fn(&str)) -> Result<Report> {
-    let work = Work {
+pub fn run(workers: Vec<Worker>, cases: Vec<Case>, log: fn(&str)) -> Result<Report> {
+    let queue = CaseQueue {
         total: cases.len(),
         cases: Mutex::new(cases.into()),
         report: Mutex::default(),
-        say,
+        log,
     };
     // Each in a thread of its own: a power cut waits for the system.
     thread::scope(|scope| {
-        let begin = |lane: Lane| scope.spawn(|| lane.run(&work));
-        let running: Vec<_> = lanes.into_iter().map(begin).collect();
-        let mut ends = running.into_iter().map(ScopedJoinHandle::join);
-        ends.try_for_each(|end| end.unwrap_or_else(|_| bail!("a lane panicked")))
+        let spawn = |worker: Worker| scope.spawn(|| worker.run(&queue));
+        let running: Vec<_> = workers.into_iter().map(spawn).collect();
+        let mut results = running.into_iter().map(ScopedJoinHandle::join);
+        results.try_for_each(|result| result.unwrap_or_else(|_| bail!("a lane panicked")))
     })?;
-    Ok(work
+    Ok(queue
         .report
         .into_inner()
         .unwrap_or_else(PoisonError::into_inner))
 }
 
-impl Work {
+impl CaseQueue {
     fn next(&self) -> Option<Case> {
-        let mut cases = held(&self.cases);
+        let mut cases = lock(&self.cases);
         let done = self.total - cases.len();
-        if done > 0 && done.is_multiple_of(SAY_EVERY) {
-            (self.say)(&format!("{done} of {} cases", self.total));
+        if done > 0 && done.is_multiple_of(PROGRESS_INTERVAL) {
+            (self.log)(&format!("{done} of {} cases", self.total));
         }
         cases.pop_front()
     }
 
-    fn count(&self, case: Case, outcome: Outcome, wrong: Vec<Wrong>) {
-        let mut report = held(&self.report);
-        let (died, passed) = report.operations.entry(case.operation.name).or_default();
+    fn record(&self, case: Case, outcome: Outcome, violations: Vec<Violation>) {
+        let mut report = lock(&self.report);
+        let (crashed, unreached) = report.operations.entry(case.operation.name).or_default();
         match outcome {
-            Outcome::Died => *died += 1,
-            Outcome::Passed => *passed += 1,
+            Outcome::Crashed => *crashed += 1,
+            Outcome::NotReached => *unreached += 1,
         }
-        for said in wrong {
-            (self.say)(&format!("{case}: {said:?}"));
-            report.wrong.push(said);
+        for violation in violations {
+            (self.log)(&format!("{case}: {violation:?}"));
+            report.violations.push(violation);
         }
     }
 }
 
-impl Lane {
+impl Worker {
     /// A lane on four drives below `home`. If `lied`, every sync of its server says that it was
     /// done and is not.
     ///
@@ -138,137 +138,138 @@ impl Lane {
     /// If the directories cannot be made or no port is free.
     pub fn new(
         binary: &Path,
-        home: &Path,
-        (crash, lied): (Crash, bool),
+        dir: &Path,
+        (crash, fake_syncs): (CrashMode, bool),
         seed: u64,
     ) -> Result<Self> {
-        let (mut server, trigger) = (Server::new(binary, home)?, home.join("armed"));
-        server.fail_at(trigger.clone());
+        let (mut server, trigger) = (ServerProcess::new(binary, dir)?, dir.join("armed"));
+        server.set_failpoint_file(trigger.clone());
         let bodies = Bodies::new();
         Ok(Self {
             server,
             trigger,
             crash,
-            lied,
+            fake_syncs,
             oracle: Oracle::new(seed, bodies.clone()),
             bodies,
-            random: seed,
+            rng: seed,
             tagged: BTreeMap::new(),
             crashes: 0,
-            wrong: Vec::new(),
+            violations: Vec::new(),
         })
     }
 
-    fn run(mut self, work: &Work) -> Result<()> {
+    fn run(mut self, queue: &CaseQueue) -> Result<()> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let ended = runtime.block_on(async {
-            self.begin().await?;
-            self.work(work).await
+        let result = runtime.block_on(async {
+            self.set_up().await?;
+            self.run_cases(queue).await
         });
-        if ended.is_err() {
+        if result.is_err() {
             // The others need not go on.
-            held(&work.cases).clear();
+            lock(&queue.cases).clear();
         }
-        ended
+        result
     }
 
     /// Makes the bucket, which is there for good. If syncs are lied about, what follows is not.
-    async fn begin(&mut self) -> Result<()> {
+    async fn set_up(&mut self) -> Result<()> {
         self.start().await?;
         let path = format!("/{BUCKET}");
         let request = Request {
             body: Body::Text(""),
             ..Request::new("PUT", &path)
         };
-        let made = ask(&mut self.connection(), &request).await;
-        made.map_err(|refused| anyhow::anyhow!("no bucket: {refused}"))?;
-        if self.lied {
-            self.server.calm(&self.bodies).await?;
+        let result = send(&mut self.connection(), &request).await;
+        result.map_err(|error| anyhow::anyhow!("no bucket: {error}"))?;
+        if self.fake_syncs {
+            self.server.wait_until_idle(&self.bodies).await?;
             self.server.kill()?;
-            self.server.trace(LIES.map(str::to_owned).into());
+            self.server
+                .set_tracer(FAKE_SYNC_TRACER.map(str::to_owned).into());
             self.start().await?;
         }
         Ok(())
     }
 
-    async fn work(&mut self, work: &Work) -> Result<()> {
-        while let Some(case) = work.next() {
-            let outcome = self.case(case).await;
+    async fn run_cases(&mut self, queue: &CaseQueue) -> Result<()> {
+        while let Some(case) = queue.next() {
+            let outcome = self.run_case(case).await;
             let outcome = outcome.with_context(|| case.to_string())?;
-            if outcome == Outcome::Passed && case.pass == 1 {
+            if outcome == Outcome::NotReached && case.hit == 1 {
                 bail!("{case}: the place was not reached");
             }
-            work.count(case, outcome, std::mem::take(&mut self.wrong));
+            queue.record(case, outcome, std::mem::take(&mut self.violations));
         }
         let keys = self.oracle.keys();
-        for away in (0..DRIVES).map(Some).chain([None]) {
-            self.restart(away, &keys).await?;
+        for offline in (0..DRIVES).map(Some).chain([None]) {
+            self.restart_and_verify(offline, &keys).await?;
         }
-        held(&work.report).wrong.append(&mut self.wrong);
+        lock(&queue.report).violations.append(&mut self.violations);
         Ok(())
     }
 
     /// Prepares the key, crashes the operation, and reads what is left. The server runs before
     /// and after.
-    async fn case(&mut self, case: Case) -> Result<Outcome> {
+    async fn run_case(&mut self, case: Case) -> Result<Outcome> {
         let key = case.key();
         let upload = self.prepare(case.operation, &key).await?;
-        self.server.calm(&self.bodies).await?;
+        self.server.wait_until_idle(&self.bodies).await?;
         self.arm(case)?;
-        let changed = self.change(case.operation, &key, upload.as_ref());
-        let changed = timeout(ANSWER, changed).await;
+        let changed = self.apply_change(case.operation, &key, upload.as_ref());
+        let changed = timeout(RESPONSE_TIMEOUT, changed).await;
         let changed = changed.with_context(|| {
-            format!("neither an answer nor an end {ANSWER:?} after the change was sent")
+            format!("neither an answer nor an end {RESPONSE_TIMEOUT:?} after the change was sent")
         })?;
-        let died = self.server.ended(END).await?;
+        let crashed = self.server.wait_for_exit(EXIT_TIMEOUT).await?;
         // It may have ended by itself: that is what the case is about.
-        let _ended = self.server.crash(self.crash);
+        let _result = self.server.crash(self.crash);
         fs::remove_file(&self.trigger)?;
-        if !died {
+        if !crashed {
             changed.context("no end")?;
         }
-        self.crashes += usize::from(died);
+        self.crashes += usize::from(crashed);
         let keys = [key];
-        let away = self.crashes % (DRIVES + 1);
-        if away < DRIVES {
-            self.restart(Some(away), &keys).await?;
+        let offline = self.crashes % (DRIVES + 1);
+        if offline < DRIVES {
+            self.restart_and_verify(Some(offline), &keys).await?;
         }
-        self.restart(None, &keys).await?;
+        self.restart_and_verify(None, &keys).await?;
         let mut connection = self.connection();
-        let ended = end_uploads(&mut self.oracle, &mut connection, &mut self.random);
-        self.wrong.extend(ended.await);
-        Ok(match died {
-            true => Outcome::Died,
-            false => Outcome::Passed,
+        let result = close_uploads(&mut self.oracle, &mut connection, &mut self.rng);
+        self.violations.extend(result.await);
+        Ok(match crashed {
+            true => Outcome::Crashed,
+            false => Outcome::NotReached,
         })
     }
 
     /// Arms the fail point, in one step.
     fn arm(&self, case: Case) -> Result<()> {
         let Case {
-            place,
-            pass,
+            failpoint,
+            hit,
             drives,
             ..
         } = case;
-        let draft = self.trigger.with_extension("draft");
-        fs::write(&draft, format!("{place}:{pass}:{drives}"))?;
-        Ok(fs::rename(draft, &self.trigger)?)
+        let temp_path = self.trigger.with_extension("draft");
+        fs::write(&temp_path, format!("{failpoint}:{hit}:{drives}"))?;
+        Ok(fs::rename(temp_path, &self.trigger)?)
     }
 
     /// Starts the server again, with one drive away if asked, and reads.
-    async fn restart(&mut self, away: Option<usize>, keys: &[String]) -> Result<()> {
+    async fn restart_and_verify(&mut self, offline: Option<usize>, keys: &[String]) -> Result<()> {
         // It may be dead already.
-        let _ended = self.server.kill();
-        self.server.hide(away);
+        let _result = self.server.kill();
+        self.server.set_offline_drive(offline);
         self.start().await?;
         let mut connection = self.connection();
-        let wrong = verify(&mut self.oracle, &mut connection, keys).await;
-        self.wrong.extend(wrong);
+        let violations = verify(&mut self.oracle, &mut connection, keys).await;
+        self.violations.extend(violations);
         for key in keys {
-            self.read_tags(key).await;
+            self.verify_tags(key).await;
         }
-        if away.is_some() {
+        if offline.is_some() {
             self.server.kill()?;
         }
         Ok(())
@@ -276,7 +277,7 @@ impl Lane {
 
     async fn start(&mut self) -> Result<()> {
         self.server.spawn()?;
-        self.server.ready(&self.bodies).await?;
+        self.server.wait_until_ready(&self.bodies).await?;
         Ok(())
     }
 
@@ -286,8 +287,8 @@ impl Lane {
 
     /// Writes what the key holds before, the source of a copy, and the parts of an upload, whose
     /// name it returns.
-    async fn prepare(&mut self, operation: Operation, key: &str) -> Result<Option<Name>> {
-        if let Some(size) = operation.before {
+    async fn prepare(&mut self, operation: Operation, key: &str) -> Result<Option<UploadName>> {
+        if let Some(size) = operation.initial_size {
             self.put(key, Some(size)).await?;
         }
         match operation.change {
@@ -298,22 +299,22 @@ impl Lane {
             Change::Complete(parts) | Change::Abort(parts) => {
                 let name = self.upload(key, parts).await;
                 name.map(Some)
-                    .map_err(|refused| anyhow::anyhow!("{key}: {refused}"))
+                    .map_err(|error| anyhow::anyhow!("{key}: {error}"))
             }
             Change::Put(_) | Change::Delete | Change::Tag => Ok(None),
         }
     }
 
-    async fn upload(&mut self, key: &str, parts: &[u64]) -> Result<Name, Refused> {
+    async fn upload(&mut self, key: &str, parts: &[u64]) -> Result<UploadName, RequestError> {
         let mut connection = self.connection();
         self.oracle.begin_upload(key);
-        let name = multipart::begin(&mut connection, key).await?;
-        let body = self.oracle.upload_begun(&name);
+        let name = requests::create_upload(&mut connection, key).await?;
+        let body = self.oracle.upload_created(&name);
         let (seed, mut from) = (self.oracle.body_seed(body), 0);
         for (number, size) in (1..).zip(parts) {
             let size = *size;
-            let body = Body::Made { seed, from, size };
-            multipart::part(&mut connection, &name, number, body).await?;
+            let body = Body::Generated { seed, from, size };
+            requests::upload_part(&mut connection, &name, number, body).await?;
             self.oracle.part_acknowledged(&name, size);
             from += size;
         }
@@ -321,73 +322,75 @@ impl Lane {
     }
 
     /// The change that a case is about.
-    async fn change(
+    async fn apply_change(
         &mut self,
         operation: Operation,
         key: &str,
-        upload: Option<&Name>,
+        upload: Option<&UploadName>,
     ) -> Result<()> {
         let mut connection = self.connection();
-        let done = match operation.change {
+        let result = match operation.change {
             Change::Put(size) => return self.put(key, Some(size)).await,
             Change::Delete => return self.put(key, None).await,
             Change::Copy(_) => {
                 let source = source_of(key);
-                let leaves = self.oracle.certain(&source);
-                let id = self.oracle.begin_as(key, leaves);
-                let copied = multipart::copy(&mut connection, &source, key).await;
+                let value = self.oracle.known_value(&source);
+                let id = self.oracle.begin_with_value(key, value);
+                let copied = requests::copy(&mut connection, &source, key).await;
                 copied.map(|()| self.oracle.acknowledge(key, id))
             }
             Change::Complete(_) => {
                 let name = upload.context("no upload")?;
-                let sums = self.oracle.part_sums(name);
-                let step = self.oracle.begin_complete(name).context("no upload")?;
-                let done = multipart::complete(&mut connection, name, &sums).await;
-                done.map(|()| self.oracle.completed(name, step))
+                let md5s = self.oracle.part_md5s(name);
+                let op_id = self.oracle.begin_complete(name).context("no upload")?;
+                let result = requests::complete(&mut connection, name, &md5s).await;
+                result.map(|()| self.oracle.completed(name, op_id))
             }
             Change::Abort(_) => {
                 let name = upload.context("no upload")?;
                 self.oracle.begin_abort(name);
-                let done = multipart::abort(&mut connection, name).await;
-                done.map(|()| self.oracle.aborted(name))
+                let result = requests::abort(&mut connection, name).await;
+                result.map(|()| self.oracle.aborted(name))
             }
             Change::Tag => {
                 self.tagged.insert(key.to_owned(), false);
-                let done = multipart::set_tag(&mut connection, key).await;
-                done.map(|()| {
+                let result = requests::set_tag(&mut connection, key).await;
+                result.map(|()| {
                     self.tagged.insert(key.to_owned(), true);
                 })
             }
         };
-        done.map_err(|refused| anyhow::anyhow!("{key}: {refused}"))
+        result.map_err(|error| anyhow::anyhow!("{key}: {error}"))
     }
 
     /// Writes an object, or deletes it.
     async fn put(&mut self, key: &str, size: Option<u64>) -> Result<()> {
         let id = self.oracle.begin(key, size);
         let seed = self.oracle.body_seed(id);
-        let body = size.map(|size| Body::whole(seed, size));
-        let done = write(&mut self.connection(), key, body).await;
-        done.map_err(|refused| anyhow::anyhow!("{key}: {refused}"))?;
+        let body = size.map(|size| Body::generated(seed, size));
+        let result = write(&mut self.connection(), key, body).await;
+        result.map_err(|error| anyhow::anyhow!("{key}: {error}"))?;
         self.oracle.acknowledge(key, id);
         Ok(())
     }
 
     /// A key whose tags were to be changed has the old ones or the new ones, and once it was seen
     /// to have the new ones it keeps them.
-    async fn read_tags(&mut self, key: &str) {
-        let Some(known) = self.tagged.get(key).copied() else {
+    async fn verify_tags(&mut self, key: &str) {
+        let Some(was_tagged) = self.tagged.get(key).copied() else {
             return;
         };
-        match multipart::has_tag(&mut self.connection(), key).await {
-            Ok(has) => {
-                if known && !has {
-                    let said = format!("{key}: its tag is gone");
-                    self.wrong.push(Wrong::Lost(said));
+        match requests::has_tag(&mut self.connection(), key).await {
+            Ok(is_tagged) => {
+                if was_tagged && !is_tagged {
+                    let violation = format!("{key}: its tag is gone");
+                    self.violations.push(Violation::Inconsistent(violation));
                 }
-                self.tagged.insert(key.to_owned(), has);
+                self.tagged.insert(key.to_owned(), is_tagged);
             }
-            Err(refused) => self.wrong.push(Wrong::Refused(format!("{key}: {refused}"))),
+            Err(error) => self
+                .violations
+                .push(Violation::Unavailable(format!("{key}: {error}"))),
         }
     }
 }

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::process::{DRIVES, Server};
+use super::process::{DRIVES, ServerProcess};
 use super::workload::{BUCKET, error_code};
 use crate::load::body::Bodies;
-use crate::load::wire::{Body, Request, Want};
+use crate::load::connection::{Body, BodyHandling, Request};
 
 /// What is to be seen.
 const GOLDEN: &str = include_str!("syncs.golden");
@@ -24,17 +24,17 @@ const SIZES: [u64; 2] = [4096, 1 << 20];
 /// Drives that must be done before the answer, of four with parity 2.
 const WRITE_QUORUM: usize = 3;
 /// Long enough for settles, so that they are not taken for a part of the next PUT.
-const CALM: Duration = Duration::from_millis(700);
-const CALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
+const PAUSE_AFTER_PUT: Duration = Duration::from_millis(700);
+const TRACED_SYSCALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
     fsync,fdatasync,sync_file_range,ftruncate,fallocate,rename,renameat,renameat2,link,linkat";
 
 /// Runs the server and compares. `home` is canonical, as the paths are that strace shows.
 ///
 /// # Errors
 /// If it did anything else, and what.
-pub async fn run(mut server: Server, home: &Path, bodies: &Bodies) -> Result<()> {
-    let trace = home.join("trace");
-    let words = [
+pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Result<()> {
+    let trace = dir.join("trace");
+    let strace_args = [
         "strace",
         "-D",
         "-f",
@@ -44,24 +44,26 @@ pub async fn run(mut server: Server, home: &Path, bodies: &Bodies) -> Result<()>
         "-s",
         "32",
     ];
-    let mut tracer: Vec<String> = words.map(str::to_owned).into();
-    tracer.extend(["-e", CALLS, "-o"].map(str::to_owned));
+    let mut tracer: Vec<String> = strace_args.map(str::to_owned).into();
+    tracer.extend(["-e", TRACED_SYSCALLS, "-o"].map(str::to_owned));
     tracer.push(trace.display().to_string());
-    server.trace(tracer);
+    server.set_tracer(tracer);
     // It is to make these, too.
-    (1..=DRIVES).try_for_each(|number| fs::remove_dir(home.join(format!("d{number}"))))?;
+    (1..=DRIVES).try_for_each(|number| fs::remove_dir(dir.join(format!("d{number}"))))?;
     server.spawn()?;
-    server.ready(bodies).await?;
+    server.wait_until_ready(bodies).await?;
     let put = async |path: &str, size| -> Result<()> {
         let request = Request {
-            body: Body::whole(7, size),
+            body: Body::generated(7, size),
             ..Request::new("PUT", path)
         };
         let mut connection = server.connection(bodies);
-        let reply = connection.exchange(&request, Want::Text).await?;
-        let code = error_code(&reply.text);
-        ensure!(reply.status == 200, "{path}: {} {code}", reply.status);
-        tokio::time::sleep(CALM).await;
+        let response = connection
+            .round_trip(&request, BodyHandling::Collect)
+            .await?;
+        let code = error_code(&response.body);
+        ensure!(response.status == 200, "{path}: {} {code}", response.status);
+        tokio::time::sleep(PAUSE_AFTER_PUT).await;
         Ok(())
     };
     put(&format!("/{BUCKET}"), 0).await?;
@@ -70,75 +72,85 @@ pub async fn run(mut server: Server, home: &Path, bodies: &Bodies) -> Result<()>
     }
     server.kill()?;
     let trace = fs::read_to_string(&trace).context("strace left no trace")?;
-    let found = puts(&trace).map_err(anyhow::Error::msg)?;
+    let actual = summarize_puts(&trace).map_err(anyhow::Error::msg)?;
     ensure!(
-        found == GOLDEN,
-        "the syncs of a PUT are\n{found}\ninstead of\n{GOLDEN}"
+        actual == GOLDEN,
+        "the syncs of a PUT are\n{actual}\ninstead of\n{GOLDEN}"
     );
-    directories(&trace).map_err(anyhow::Error::msg)
+    check_directory_syncs(&trace).map_err(anyhow::Error::msg)
 }
 
 /// Whether each directory that was made had its parent synced afterwards, before the first object came.
-fn directories(trace: &str) -> Result<(), String> {
-    let (mut any, mut loose) = (false, Vec::new());
-    for event in events(trace) {
+fn check_directory_syncs(trace: &str) -> Result<(), String> {
+    let (mut any_created, mut unsynced) = (false, Vec::new());
+    for event in parse_events(trace) {
         match event {
-            Event::Made(path) => {
-                any = true;
-                loose.push(path);
+            Event::DirCreated(path) => {
+                any_created = true;
+                unsynced.push(path);
             }
-            Event::Synced(parent) => loose.retain(|path| path.parent() != Some(parent.as_path())),
-            Event::Asked(line) if line.contains(&format!("PUT /{BUCKET}/")) => break,
+            Event::Synced(parent) => {
+                unsynced.retain(|path| path.parent() != Some(parent.as_path()))
+            }
+            Event::Request(line) if line.contains(&format!("PUT /{BUCKET}/")) => break,
             _ => {}
         }
     }
-    match (any, loose.is_empty()) {
+    match (any_created, unsynced.is_empty()) {
         (false, _) => Err("no directory was made".to_owned()),
-        (true, false) => Err(format!("made, and their parents not synced: {loose:?}")),
+        (true, false) => Err(format!("made, and their parents not synced: {unsynced:?}")),
         (true, true) => Ok(()),
     }
 }
 
 /// The steps of every PUT of the trace in the form of the golden file.
-fn puts(trace: &str) -> Result<String, String> {
-    let events = events(trace);
+fn summarize_puts(trace: &str) -> Result<String, String> {
+    let events = parse_events(trace);
     let mut out = String::new();
     for size in SIZES {
-        let asked = format!("PUT /{BUCKET}/{size} ");
-        let is_asked = |event: &Event| matches!(event, Event::Asked(line) if line.contains(&asked));
-        let begun = events.iter().position(is_asked);
-        let begun = begun.ok_or_else(|| format!("{asked}is not in the trace"))?;
-        let rest = events.get(begun + 1..).unwrap_or_default();
-        let answered = rest.iter().position(|event| *event == Event::Answered);
-        let answered = answered.ok_or_else(|| format!("{asked}was not answered"))?;
+        let request_line = format!("PUT /{BUCKET}/{size} ");
+        let is_request =
+            |event: &Event| matches!(event, Event::Request(line) if line.contains(&request_line));
+        let start = events.iter().position(is_request);
+        let start = start.ok_or_else(|| format!("{request_line}is not in the trace"))?;
+        let rest = events.get(start + 1..).unwrap_or_default();
+        let response_at = rest.iter().position(|event| *event == Event::Response);
+        let response_at = response_at.ok_or_else(|| format!("{request_line}was not answered"))?;
         let next = rest
             .iter()
-            .position(|event| matches!(event, Event::Asked(_)));
-        let in_time = by_drive(rest.get(..answered).unwrap_or_default());
-        let in_the_end = by_drive(rest.get(..next.unwrap_or(rest.len())).unwrap_or_default());
-        out += &format!("put {size}\n{}", common(size, &in_time, &in_the_end)?);
+            .position(|event| matches!(event, Event::Request(_)));
+        let before_response = group_by_drive(rest.get(..response_at).unwrap_or_default());
+        let eventually = group_by_drive(rest.get(..next.unwrap_or(rest.len())).unwrap_or_default());
+        out += &format!(
+            "put {size}\n{}",
+            quorum_steps(size, &before_response, &eventually)?
+        );
     }
     Ok(out)
 }
 
 /// What W drives did before the answer, if every drive did it in the end.
-fn common(size: u64, in_time: &Steps, in_the_end: &Steps) -> Result<String, String> {
-    let mut same: BTreeMap<&str, usize> = BTreeMap::new();
-    for steps in in_time.values() {
-        *same.entry(steps).or_default() += 1;
+fn quorum_steps(
+    size: u64,
+    before_response: &StepsByDrive,
+    eventually: &StepsByDrive,
+) -> Result<String, String> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for steps in before_response.values() {
+        *counts.entry(steps).or_default() += 1;
     }
-    let most = same.into_iter().max_by_key(|(_, drives)| *drives);
-    let (steps, drives) = most.unwrap_or(("", 0));
+    let most_common = counts.into_iter().max_by_key(|(_, drives)| *drives);
+    let (steps, drives) = most_common.unwrap_or(("", 0));
     if drives < WRITE_QUORUM {
         return Err(format!(
-            "put {size}: drives differ before the answer: {in_time:#?}"
+            "put {size}: drives differ before the answer: {before_response:#?}"
         ));
     }
     // After the answer a drive may go on: it notes what is settled.
-    let followed = in_the_end.values().filter(|all| all.starts_with(steps));
-    if followed.count() < DRIVES {
+    let finished = eventually.values().filter(|all| all.starts_with(steps));
+    if finished.count() < DRIVES {
         return Err(format!(
-            "put {size}: not every drive came to the end: {in_the_end:#?}"
+            "put {size}: not every drive came to the end: {eventually:#?}"
         ));
     }
     Ok(steps.to_owned())
@@ -148,24 +160,24 @@ fn common(size: u64, in_time: &Steps, in_the_end: &Steps) -> Result<String, Stri
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Event {
     /// A request came in.
-    Asked(String),
+    Request(String),
     /// A drive's file was changed or synced: the drive's name, and what was done.
-    Done(String, String),
+    FileOp(String, String),
     /// A directory of a drive was made.
-    Made(PathBuf),
+    DirCreated(PathBuf),
     /// Anything was synced.
     Synced(PathBuf),
     /// A 200 begins to go out.
-    Answered,
+    Response,
 }
 
-type Steps = BTreeMap<String, String>;
+type StepsByDrive = BTreeMap<String, String>;
 
 /// The steps of each drive, one a line; what is repeated at once is one step.
-fn by_drive(events: &[Event]) -> Steps {
-    let mut steps = Steps::new();
+fn group_by_drive(events: &[Event]) -> StepsByDrive {
+    let mut steps = StepsByDrive::new();
     for event in events {
-        if let Event::Done(drive, step) = event {
+        if let Event::FileOp(drive, step) = event {
             let (all, line) = (
                 steps.entry(drive.clone()).or_default(),
                 format!("  {step}\n"),
@@ -179,7 +191,7 @@ fn by_drive(events: &[Event]) -> Steps {
 }
 
 /// Reads the output of `strace -f -y`. A call counts when it returns, an answer when it begins.
-fn events(trace: &str) -> Vec<Event> {
+fn parse_events(trace: &str) -> Vec<Event> {
     let mut unfinished: BTreeMap<&str, String> = BTreeMap::new();
     let mut events = Vec::new();
     for line in trace.lines() {
@@ -194,42 +206,42 @@ fn events(trace: &str) -> Vec<Event> {
             Some((_, end)) => unfinished.remove(thread).unwrap_or_default() + end,
             None => {
                 if rest.contains("\"HTTP/1.1 200") {
-                    events.push(Event::Answered);
+                    events.push(Event::Response);
                 }
-                if let Some(begun) = rest.strip_suffix("<unfinished ...>") {
-                    unfinished.insert(thread, begun.to_owned());
+                if let Some(start) = rest.strip_suffix("<unfinished ...>") {
+                    unfinished.insert(thread, start.to_owned());
                     continue;
                 }
                 rest.to_owned()
             }
         };
-        events.extend(naming(&call));
+        events.extend(parse_directory_event(&call));
         if call.contains("\"PUT /") {
-            events.push(Event::Asked(call));
-        } else if let Some((drive, step)) = step(&call) {
-            events.push(Event::Done(drive, step));
+            events.push(Event::Request(call));
+        } else if let Some((drive, step)) = parse_file_op(&call) {
+            events.push(Event::FileOp(drive, step));
         }
     }
     events
 }
 
 /// What a call that succeeded did for the names of directories.
-fn naming(call: &str) -> Option<Event> {
+fn parse_directory_event(call: &str) -> Option<Event> {
     let (name, arguments) = call.strip_suffix(" = 0")?.split_once('(')?;
-    let shown = Path::new(arguments.split(['<', '>']).nth(1).unwrap_or_default());
+    let fd_path = Path::new(arguments.split(['<', '>']).nth(1).unwrap_or_default());
     match name {
-        "fsync" => Some(Event::Synced(shown.to_owned())),
+        "fsync" => Some(Event::Synced(fd_path.to_owned())),
         "mkdir" | "mkdirat" => {
-            let path = shown.join(arguments.split('"').nth(1)?);
-            let is_ours = inside(&format!("{}/", path.display())).is_some();
-            is_ours.then_some(Event::Made(path))
+            let path = fd_path.join(arguments.split('"').nth(1)?);
+            let is_on_drive = split_drive_path(&format!("{}/", path.display())).is_some();
+            is_on_drive.then_some(Event::DirCreated(path))
         }
         _ => None,
     }
 }
 
 /// The drive and the step of a call that returned.
-fn step(call: &str) -> Option<(String, String)> {
+fn parse_file_op(call: &str) -> Option<(String, String)> {
     let (name, rest) = call.split_once('(')?;
     let (arguments, result) = rest.rsplit_once(" = ")?;
     let verb = match name {
@@ -241,19 +253,21 @@ fn step(call: &str) -> Option<(String, String)> {
         _ => return None,
     };
     // Directories and files are shown as <path>, names as "name".
-    let shown: Vec<&str> = arguments.split(['<', '>']).skip(1).step_by(2).collect();
+    let fd_path: Vec<&str> = arguments.split(['<', '>']).skip(1).step_by(2).collect();
     let names: Vec<&str> = arguments.split('"').skip(1).step_by(2).collect();
     let paths = match verb {
         "create" | "rename" | "mkdirat" | "linkat" => {
-            let joined = shown.iter().zip(&names);
+            let joined = fd_path.iter().zip(&names);
             joined
-                .map(|(shown, name)| format!("{shown}/{name}"))
+                .map(|(fd_path, name)| format!("{fd_path}/{name}"))
                 .collect()
         }
-        _ => vec![(*shown.first()?).to_owned()],
+        _ => vec![(*fd_path.first()?).to_owned()],
     };
-    let (drive, _) = inside(paths.first()?)?;
-    let paths = paths.iter().map(|path| Some(plain(inside(path)?.1)));
+    let (drive, _) = split_drive_path(paths.first()?)?;
+    let paths = paths
+        .iter()
+        .map(|path| Some(normalize_path(split_drive_path(path)?.1)));
     let paths: Vec<String> = paths.collect::<Option<_>>()?;
     let failed = match result.starts_with('-') {
         true => " failed",
@@ -266,7 +280,7 @@ fn step(call: &str) -> Option<(String, String)> {
 }
 
 /// The name of the drive that a path lies on, and the path on it.
-fn inside(path: &str) -> Option<(&str, &str)> {
+fn split_drive_path(path: &str) -> Option<(&str, &str)> {
     (1..=DRIVES).find_map(|number| {
         let (_, rest) = path.split_once(&format!("/d{number}/"))?;
         let start = path.len() - rest.len();
@@ -275,7 +289,7 @@ fn inside(path: &str) -> Option<(&str, &str)> {
 }
 
 /// A path without what differs from run to run.
-fn plain(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').collect();
     match parts.as_slice() {
         ["index", "log", _] => "index/log".to_owned(),
@@ -288,10 +302,10 @@ fn plain(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{GOLDEN, directories, puts};
+    use super::{GOLDEN, check_directory_syncs, summarize_puts};
 
     /// As strace shows the two PUTs, drive after drive.
-    fn lines() -> Vec<String> {
+    fn sample_trace() -> Vec<String> {
         let mut lines =
             vec!["9 recvfrom(39<socket:[1]>, \"PUT /crash/4096 HT\"..., 8) = 4".to_owned()];
         for drive in 1..=4 {
@@ -300,9 +314,9 @@ mod tests {
             lines.push(format!("{drive} fdatasync({log} <unfinished ...>"));
             lines.push(format!("{drive} <... fdatasync resumed>) = 0"));
         }
-        let answer =
+        let response =
             "9 writev(39<socket:[1]>, [{iov_base=\"HTTP/1.1 200 OK\"..., iov_len=2}], 1) = 2";
-        lines.push(answer.to_owned());
+        lines.push(response.to_owned());
         lines.push("9 recvfrom(39<socket:[1]>, \"PUT /crash/1048576 HT\"..., 8) = 4".to_owned());
         for drive in 1..=4 {
             let (tmp, shards) = (
@@ -322,32 +336,35 @@ mod tests {
                 format!("{drive} fdatasync({log}) = 0"),
             ]);
         }
-        lines.push(answer.to_owned());
+        lines.push(response.to_owned());
         lines
     }
 
     #[test]
-    fn the_golden_steps_are_read_from_a_trace() {
-        assert_eq!(puts(&lines().join("\n")), Ok(GOLDEN.to_owned()));
+    fn sample_trace_matches_golden_file() {
+        assert_eq!(
+            summarize_puts(&sample_trace().join("\n")),
+            Ok(GOLDEN.to_owned())
+        );
     }
 
     #[test]
-    fn any_sync_that_goes_missing_or_fails_is_seen() {
-        let lines = lines();
-        let syncs = |line: &String| line.contains("sync(") || line.contains("sync resumed");
-        for (at, line) in lines.iter().enumerate().filter(|(_, line)| syncs(line)) {
-            let mut less = lines.clone();
-            less.remove(at);
+    fn detects_missing_or_failed_sync() {
+        let lines = sample_trace();
+        let is_sync = |line: &String| line.contains("sync(") || line.contains("sync resumed");
+        for (index, line) in lines.iter().enumerate().filter(|(_, line)| is_sync(line)) {
+            let mut without = lines.clone();
+            without.remove(index);
             assert_ne!(
-                puts(&less.join("\n")),
+                summarize_puts(&without.join("\n")),
                 Ok(GOLDEN.to_owned()),
                 "without {line}"
             );
             if line.ends_with("= 0") {
                 let mut failing = lines.clone();
-                failing[at] = line.replace("= 0", "= -1 EIO (Input/output error)");
+                failing[index] = line.replace("= 0", "= -1 EIO (Input/output error)");
                 assert_ne!(
-                    puts(&failing.join("\n")),
+                    summarize_puts(&failing.join("\n")),
                     Ok(GOLDEN.to_owned()),
                     "{line} fails"
                 );
@@ -356,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_whose_parent_is_not_synced_is_seen() {
+    fn detects_unsynced_parent_directory() {
         let lines = [
             "1 mkdir(\"/t/d1\", 0777) = 0",
             "1 fsync(3</t>)    = 0",
@@ -365,29 +382,32 @@ mod tests {
             "1 mkdirat(4</t/d1>, \"shards\", 0700) = -1 EEXIST (File exists)",
             "9 recvfrom(39<socket:[1]>, \"PUT /crash/4096 HT\"..., 8) = 4",
         ];
-        assert_eq!(directories(&lines.join("\n")), Ok(()));
+        assert_eq!(check_directory_syncs(&lines.join("\n")), Ok(()));
         // A sync comes before what it is for, or after the object.
         for (one, other) in [(0, 1), (2, 3), (3, 5)] {
-            let mut wrong = lines;
-            wrong.swap(one, other);
-            assert!(directories(&wrong.join("\n")).is_err(), "{wrong:?}");
+            let mut reordered = lines;
+            reordered.swap(one, other);
+            assert!(
+                check_directory_syncs(&reordered.join("\n")).is_err(),
+                "{reordered:?}"
+            );
         }
-        assert!(directories("").is_err());
+        assert!(check_directory_syncs("").is_err());
     }
 
     #[test]
-    fn an_answer_before_the_syncs_of_w_drives_is_seen() {
-        let mut lines = lines();
-        let answer = lines
+    fn detects_response_before_quorum_has_synced() {
+        let mut lines = sample_trace();
+        let response = lines
             .iter()
             .position(|line| line.contains("200 OK"))
             .unwrap();
-        let answer = lines.remove(answer);
+        let response = lines.remove(response);
         // The last sync of the third drive, then that of the fourth, come after it.
-        lines.insert(9, answer.clone());
-        assert!(puts(&lines.join("\n")).is_err());
+        lines.insert(9, response.clone());
+        assert!(summarize_puts(&lines.join("\n")).is_err());
         lines.remove(9);
-        lines.insert(12, answer);
-        assert_eq!(puts(&lines.join("\n")), Ok(GOLDEN.to_owned()));
+        lines.insert(12, response);
+        assert_eq!(summarize_puts(&lines.join("\n")), Ok(GOLDEN.to_owned()));
     }
 }

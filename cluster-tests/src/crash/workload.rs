@@ -4,32 +4,32 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::listing::listing;
-use super::multipart::{self, PART_MIN, Refused, ask, path};
-use super::oracle::{Oracle, Sent};
-use super::uploads::Name;
+use super::listing::list_objects;
+use super::oracle::{BodySpec, Oracle};
+use super::requests::{self, MIN_PART_SIZE, RequestError, object_path, send};
+use super::uploads::UploadName;
 use crate::load::body::splitmix;
-use crate::load::wire::{Body, Connection, Request, Want};
+use crate::load::connection::{Body, BodyHandling, Connection, Request};
 
 /// A promise that was broken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wrong {
+pub enum Violation {
     /// What was read is impossible: a write is lost, undone, mixed or listed wrongly.
-    Lost(String),
+    Inconsistent(String),
     /// A healthy server did not serve a request, although nothing need be lost.
-    Refused(String),
+    Unavailable(String),
 }
 
 /// The bucket of a run.
 pub const BUCKET: &str = "crash";
 /// Keys that all clients write, so that writes of one key meet.
-const SHARED: u64 = 24;
+const SHARED_KEYS: u64 = 24;
 /// Their names begin so.
 pub(super) const SHARED_PREFIX: &str = "shared/";
 /// Keys of each client's own; older ones are left as they are when a cycle's are full.
-const OWN: u64 = 96;
+const KEYS_PER_CLIENT: u64 = 96;
 /// Own keys that a client moves on by in each cycle.
-const FRESH: u64 = 12;
+const NEW_KEYS_PER_CYCLE: u64 = 12;
 
 /// What the clients of one cycle share.
 #[derive(Debug)]
@@ -43,135 +43,136 @@ pub struct Cycle {
     /// Operations that were acknowledged.
     pub acknowledged: AtomicU64,
     /// Operations that were refused as too many before the crash.
-    pub slowed: AtomicU64,
+    pub throttled: AtomicU64,
     /// What a healthy server refused to do, or answered wrongly.
-    pub wrong: Mutex<Vec<Wrong>>,
+    pub violations: Mutex<Vec<Violation>>,
 }
 
 /// The lock's value, also after a panic of another thread: a run goes on to its verdict.
-pub fn held<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
-    lock.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-enum Act {
+enum Action {
     Put(u64),
     Delete,
     /// From this key.
     Copy(String),
     /// In parts of these sizes.
-    Upload(Vec<u64>, End),
+    Upload(Vec<u64>, UploadEnd),
     Read,
     List,
 }
 
 /// What is to become of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum UploadEnd {
     Complete,
     Abort,
 }
 
 /// A size from 1 byte to 200 KiB, as many small as large in the logarithm; one in a hundred
 /// has 1 to 3 MiB.
-fn size(random: &mut u64) -> u64 {
-    if splitmix(random).is_multiple_of(100) {
-        return (1 << 20) + splitmix(random) % (2 << 20);
+fn random_size(rng: &mut u64) -> u64 {
+    if splitmix(rng).is_multiple_of(100) {
+        return (1 << 20) + splitmix(rng) % (2 << 20);
     }
-    let bits = splitmix(random) % 18;
-    (1 + splitmix(random) % (1 << bits).max(1) + (1 << bits) / 2).min(200 << 10)
+    let bits = splitmix(rng) % 18;
+    (1 + splitmix(rng) % (1 << bits).max(1) + (1 << bits) / 2).min(200 << 10)
 }
 
 /// One part of any size; in one upload of eight, another one before it.
-fn upload(random: &mut u64) -> Act {
-    let mut parts = vec![size(random)];
-    if splitmix(random).is_multiple_of(8) {
-        parts.insert(0, PART_MIN);
+fn random_upload(rng: &mut u64) -> Action {
+    let mut parts = vec![random_size(rng)];
+    if splitmix(rng).is_multiple_of(8) {
+        parts.insert(0, MIN_PART_SIZE);
     }
-    let end = match splitmix(random) % 4 {
-        0 => End::Abort,
-        _ => End::Complete,
+    let end = match splitmix(rng) % 4 {
+        0 => UploadEnd::Abort,
+        _ => UploadEnd::Complete,
     };
-    Act::Upload(parts, end)
+    Action::Upload(parts, end)
 }
 
-fn next(cycle: u64, client: u64, random: &mut u64) -> (String, Act) {
-    let own = |random: &mut u64| {
-        let number = cycle * FRESH + splitmix(random) % OWN;
+fn next_action(cycle: u64, client: u64, rng: &mut u64) -> (String, Action) {
+    let own = |rng: &mut u64| {
+        let number = cycle * NEW_KEYS_PER_CYCLE + splitmix(rng) % KEYS_PER_CLIENT;
         format!("own/{client}/{number:06}")
     };
-    let shared = splitmix(random).is_multiple_of(5);
+    let shared = splitmix(rng).is_multiple_of(5);
     let key = if shared {
-        format!("{SHARED_PREFIX}{:02}", splitmix(random) % SHARED)
+        format!("{SHARED_PREFIX}{:02}", splitmix(rng) % SHARED_KEYS)
     } else {
-        own(random)
+        own(rng)
     };
-    let act = match splitmix(random) % 20 {
-        0..=9 => Act::Put(size(random)),
-        10..=11 => Act::Copy(own(random)),
-        12..=13 => upload(random),
-        14..=17 => Act::Delete,
-        _ if shared => Act::Delete,
-        18 => Act::Read,
-        _ => Act::List,
+    let action = match splitmix(rng) % 20 {
+        0..=9 => Action::Put(random_size(rng)),
+        10..=11 => Action::Copy(own(rng)),
+        12..=13 => random_upload(rng),
+        14..=17 => Action::Delete,
+        _ if shared => Action::Delete,
+        18 => Action::Read,
+        _ => Action::List,
     };
-    (key, act)
+    (key, action)
 }
 
 /// Works until the crash. Keys under `own/` belong to one client, so a read or a list of them has
 /// one right answer also while the load runs.
-pub async fn work(cycle: Arc<Cycle>, client: u64, mut random: u64, mut connection: Connection) {
+pub async fn run_client(cycle: Arc<Cycle>, client: u64, mut rng: u64, mut connection: Connection) {
     loop {
-        let (key, act) = next(cycle.number, client, &mut random);
-        let outcome = match act {
-            Act::Put(size) => change(&cycle, &mut connection, &key, Some(size)).await,
-            Act::Delete => change(&cycle, &mut connection, &key, None).await,
-            Act::Copy(from) => copy(&cycle, &mut connection, &from, &key).await,
-            Act::Upload(parts, end) => {
-                send_parts(&cycle, &mut connection, &key, (&parts, end)).await
+        let (key, action) = next_action(cycle.number, client, &mut rng);
+        let outcome = match action {
+            Action::Put(size) => put_or_delete(&cycle, &mut connection, &key, Some(size)).await,
+            Action::Delete => put_or_delete(&cycle, &mut connection, &key, None).await,
+            Action::Copy(from) => copy(&cycle, &mut connection, &from, &key).await,
+            Action::Upload(parts, end) => {
+                multipart_upload(&cycle, &mut connection, &key, (&parts, end)).await
             }
-            Act::Read => read(&cycle, &mut connection, &key).await,
-            Act::List => list(&cycle, &mut connection, &format!("own/{client}/")).await,
+            Action::Read => read(&cycle, &mut connection, &key).await,
+            Action::List => list(&cycle, &mut connection, &format!("own/{client}/")).await,
         };
         match outcome {
             Ok(()) => {}
             Err(_) if cycle.crashing.load(Ordering::SeqCst) => return,
-            Err(said) => {
-                held(&cycle.wrong).push(Wrong::Refused(format!("under load: {said}")));
+            Err(message) => {
+                lock(&cycle.violations)
+                    .push(Violation::Unavailable(format!("under load: {message}")));
             }
         }
     }
 }
 
 /// Counts what came of a request: what it answered, if it was done.
-fn count<T>(cycle: &Cycle, outcome: Result<T, Refused>) -> Result<Option<T>, String> {
+fn record_outcome<T>(cycle: &Cycle, outcome: Result<T, RequestError>) -> Result<Option<T>, String> {
     match outcome {
-        Ok(done) => {
+        Ok(value) => {
             cycle.acknowledged.fetch_add(1, Ordering::Relaxed);
-            Ok(Some(done))
+            Ok(Some(value))
         }
-        Err(Refused::Busy) if !cycle.crashing.load(Ordering::SeqCst) => {
-            cycle.slowed.fetch_add(1, Ordering::Relaxed);
+        Err(RequestError::Throttled) if !cycle.crashing.load(Ordering::SeqCst) => {
+            cycle.throttled.fetch_add(1, Ordering::Relaxed);
             Ok(None)
         }
-        Err(refused) => Err(refused.to_string()),
+        Err(error) => Err(error.to_string()),
     }
 }
 
-async fn change(
+async fn put_or_delete(
     cycle: &Cycle,
     connection: &mut Connection,
     key: &str,
     size: Option<u64>,
 ) -> Result<(), String> {
     let (id, seed) = {
-        let mut oracle = held(&cycle.oracle);
+        let mut oracle = lock(&cycle.oracle);
         let id = oracle.begin(key, size);
         (id, oracle.body_seed(id))
     };
-    let body = size.map(|size| Body::whole(seed, size));
+    let body = size.map(|size| Body::generated(seed, size));
     let outcome = write(connection, key, body).await;
-    if count(cycle, outcome)?.is_some() {
-        held(&cycle.oracle).acknowledge(key, id);
+    if record_outcome(cycle, outcome)?.is_some() {
+        lock(&cycle.oracle).acknowledge(key, id);
     }
     Ok(())
 }
@@ -184,13 +185,13 @@ pub async fn write(
     connection: &mut Connection,
     key: &str,
     body: Option<Body<'_>>,
-) -> Result<(), Refused> {
-    let path = path(key);
+) -> Result<(), RequestError> {
+    let path = object_path(key);
     let request = Request {
-        body: body.unwrap_or(Body::Nothing),
+        body: body.unwrap_or(Body::Absent),
         ..Request::new(if body.is_some() { "PUT" } else { "DELETE" }, &path)
     };
-    ask(connection, &request).await?;
+    send(connection, &request).await?;
     Ok(())
 }
 
@@ -202,74 +203,84 @@ async fn copy(
     to: &str,
 ) -> Result<(), String> {
     let id = {
-        let mut oracle = held(&cycle.oracle);
-        let Some(source) = oracle.certain(from).filter(|_| from != to) else {
+        let mut oracle = lock(&cycle.oracle);
+        let Some(source) = oracle.known_value(from).filter(|_| from != to) else {
             return Ok(());
         };
-        oracle.begin_as(to, Some(Sent { part: 0, ..source }))
+        oracle.begin_with_value(
+            to,
+            Some(BodySpec {
+                part_size: 0,
+                ..source
+            }),
+        )
     };
-    let outcome = multipart::copy(connection, from, to).await;
-    if count(cycle, outcome)?.is_some() {
-        held(&cycle.oracle).acknowledge(to, id);
+    let outcome = requests::copy(connection, from, to).await;
+    if record_outcome(cycle, outcome)?.is_some() {
+        lock(&cycle.oracle).acknowledge(to, id);
     }
     Ok(())
 }
 
 /// A whole upload. What a refusal leaves of it is seen to after the crash.
-async fn send_parts(
+async fn multipart_upload(
     cycle: &Cycle,
     connection: &mut Connection,
     key: &str,
-    (parts, end): (&[u64], End),
+    (parts, end): (&[u64], UploadEnd),
 ) -> Result<(), String> {
-    held(&cycle.oracle).begin_upload(key);
-    let begun = multipart::begin(connection, key).await;
-    let Some(name) = count(cycle, begun)? else {
+    lock(&cycle.oracle).begin_upload(key);
+    let created = requests::create_upload(connection, key).await;
+    let Some(name) = record_outcome(cycle, created)? else {
         return Ok(());
     };
     let seed = {
-        let mut oracle = held(&cycle.oracle);
-        let body = oracle.upload_begun(&name);
+        let mut oracle = lock(&cycle.oracle);
+        let body = oracle.upload_created(&name);
         oracle.body_seed(body)
     };
     let mut from = 0;
     for (number, size) in (1..).zip(parts) {
         let size = *size;
-        let body = Body::Made { seed, from, size };
-        let outcome = multipart::part(connection, &name, number, body).await;
-        if count(cycle, outcome)?.is_none() {
+        let body = Body::Generated { seed, from, size };
+        let outcome = requests::upload_part(connection, &name, number, body).await;
+        if record_outcome(cycle, outcome)?.is_none() {
             return Ok(());
         }
-        held(&cycle.oracle).part_acknowledged(&name, size);
+        lock(&cycle.oracle).part_acknowledged(&name, size);
         from += size;
     }
     match end {
-        End::Complete => complete(cycle, connection, &name).await,
-        End::Abort => {
-            held(&cycle.oracle).begin_abort(&name);
-            let outcome = multipart::abort(connection, &name).await;
-            if count(cycle, outcome)?.is_some() {
-                held(&cycle.oracle).aborted(&name);
+        UploadEnd::Complete => complete(cycle, connection, &name).await,
+        UploadEnd::Abort => {
+            lock(&cycle.oracle).begin_abort(&name);
+            let outcome = requests::abort(connection, &name).await;
+            if record_outcome(cycle, outcome)?.is_some() {
+                lock(&cycle.oracle).aborted(&name);
             }
             Ok(())
         }
     }
 }
 
-async fn complete(cycle: &Cycle, connection: &mut Connection, name: &Name) -> Result<(), String> {
-    let (step, sums) = {
-        let mut oracle = held(&cycle.oracle);
-        let sums = oracle.part_sums(name);
-        (oracle.begin_complete(name), sums)
+async fn complete(
+    cycle: &Cycle,
+    connection: &mut Connection,
+    name: &UploadName,
+) -> Result<(), String> {
+    let (op_id, md5s) = {
+        let mut oracle = lock(&cycle.oracle);
+        let md5s = oracle.part_md5s(name);
+        (oracle.begin_complete(name), md5s)
     };
-    let outcome = multipart::complete(connection, name, &sums).await;
-    if let (Some(()), Some(step)) = (count(cycle, outcome)?, step) {
-        let mut oracle = held(&cycle.oracle);
+    let outcome = requests::complete(connection, name, &md5s).await;
+    if let (Some(()), Some(op_id)) = (record_outcome(cycle, outcome)?, op_id) {
+        let mut oracle = lock(&cycle.oracle);
         if cycle.crashing.load(Ordering::SeqCst) {
             // The object is there. The note that the upload is over may be lost with its drives.
-            oracle.acknowledge(&name.key, step);
+            oracle.acknowledge(&name.key, op_id);
         } else {
-            oracle.completed(name, step);
+            oracle.completed(name, op_id);
         }
     }
     Ok(())
@@ -277,32 +288,34 @@ async fn complete(cycle: &Cycle, connection: &mut Connection, name: &Name) -> Re
 
 async fn read(cycle: &Cycle, connection: &mut Connection, key: &str) -> Result<(), String> {
     let seen = fetch(connection, key).await?;
-    let judged = held(&cycle.oracle).judge(key, seen.as_deref());
-    if let Err(said) = judged {
+    let result = lock(&cycle.oracle).check_read(key, seen.as_deref());
+    if let Err(message) = result {
         // A wrong answer counts also while the crash begins.
-        held(&cycle.wrong).push(Wrong::Lost(format!("read under load: {said}")));
+        lock(&cycle.violations).push(Violation::Inconsistent(format!(
+            "read under load: {message}"
+        )));
     }
     Ok(())
 }
 
 /// Lists the client's own keys. Sizes suffice here: bytes are read elsewhere.
 async fn list(cycle: &Cycle, connection: &mut Connection, prefix: &str) -> Result<(), String> {
-    let listed = match listing(connection, prefix).await {
+    let listed = match list_objects(connection, prefix).await {
         Ok(listed) => listed,
-        Err(Wrong::Refused(said)) => return Err(said),
-        Err(lost) => {
-            held(&cycle.wrong).push(lost);
+        Err(Violation::Unavailable(message)) => return Err(message),
+        Err(violation) => {
+            lock(&cycle.violations).push(violation);
             return Ok(());
         }
     };
-    let oracle = held(&cycle.oracle);
+    let oracle = lock(&cycle.oracle);
     for key in oracle.keys().iter().filter(|key| key.starts_with(prefix)) {
         let size = listed.get(key).map(|(size, _)| *size);
-        let possible = oracle.possible(key);
-        let mut sizes = possible.iter().map(|left| left.map(|sent| sent.size));
-        if !sizes.any(|left| left == size) {
-            let said = format!("list under load: {key} with {size:?}, possible: {possible:?}");
-            held(&cycle.wrong).push(Wrong::Lost(said));
+        let possible = oracle.possible_values(key);
+        let mut sizes = possible.iter().map(|value| value.map(|spec| spec.size));
+        if !sizes.any(|value| value == size) {
+            let message = format!("list under load: {key} with {size:?}, possible: {possible:?}");
+            lock(&cycle.violations).push(Violation::Inconsistent(message));
         }
     }
     Ok(())
@@ -313,14 +326,14 @@ async fn list(cycle: &Cycle, connection: &mut Connection, prefix: &str) -> Resul
 /// # Errors
 /// On any other answer than an object or `NoSuchKey`.
 pub async fn fetch(connection: &mut Connection, key: &str) -> Result<Option<Vec<u8>>, String> {
-    let path = path(key);
+    let path = object_path(key);
     let request = Request::new("GET", &path);
-    let reply = connection.exchange(&request, Want::Text).await;
-    let reply = reply.map_err(|error| format!("GET {key}: {error}"))?;
-    if reply.status == 200 {
-        return Ok(Some(reply.text));
+    let response = connection.round_trip(&request, BodyHandling::Collect).await;
+    let response = response.map_err(|error| format!("GET {key}: {error}"))?;
+    if response.status == 200 {
+        return Ok(Some(response.body));
     }
-    match (reply.status, error_code(&reply.text).as_str()) {
+    match (response.status, error_code(&response.body).as_str()) {
         (404, "NoSuchKey") => Ok(None),
         (status, code) => Err(format!("GET {key}: {status} {code}")),
     }
@@ -339,10 +352,10 @@ pub fn error_code(text: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{error_code, size};
+    use super::{error_code, random_size};
 
     #[test]
-    fn an_error_is_named_by_its_code() {
+    fn extracts_error_code_from_body() {
         let text = b"<Error><Code>NoSuchKey</Code><Message>no</Message></Error>";
         assert_eq!(error_code(text), "NoSuchKey");
         assert_eq!(error_code(b"busy"), "busy");
@@ -350,11 +363,11 @@ mod tests {
 
     #[test]
     fn sizes_cover_one_byte_to_three_mebibytes() {
-        let mut random = 7;
-        let sizes: Vec<_> = (0..100_000).map(|_| size(&mut random)).collect();
+        let mut rng = 7;
+        let sizes: Vec<_> = (0..100_000).map(|_| random_size(&mut rng)).collect();
         assert_eq!(sizes.iter().min(), Some(&1));
         assert!(sizes.iter().all(|size| *size <= 3 << 20));
-        let over = |least| sizes.iter().filter(|size| **size > least).count();
+        let over = |min| sizes.iter().filter(|size| **size > min).count();
         assert!(over(128 << 10) > 2000, "{}", over(128 << 10));
         assert!((500..2000).contains(&over(1 << 20)), "{}", over(1 << 20));
     }

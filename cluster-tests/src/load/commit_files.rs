@@ -11,11 +11,11 @@ use std::thread;
 use std::time::Instant;
 
 use super::body::Bodies;
-use super::report::{Report, Tally, process_cpu};
+use super::report::{Report, Stats, process_cpu};
 
 /// How many of what.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Commits {
+pub struct CommitFilesArgs {
     /// One directory per drive; made if missing.
     #[arg(required = true)]
     pub directories: Vec<PathBuf>,
@@ -40,13 +40,13 @@ type Pending = Arc<(Mutex<(usize, Option<std::io::Error>)>, Condvar)>;
 #[derive(Default)]
 struct Queue {
     jobs: Mutex<VecDeque<Option<(u64, Pending)>>>,
-    waiting: Condvar,
+    available: Condvar,
 }
 
 impl Queue {
     fn push(&self, job: Option<(u64, Pending)>) {
         lock(&self.jobs).push_back(job);
-        self.waiting.notify_one();
+        self.available.notify_one();
     }
 
     fn pop(&self) -> Option<(u64, Pending)> {
@@ -56,7 +56,7 @@ impl Queue {
                 return job;
             }
             jobs = self
-                .waiting
+                .available
                 .wait(jobs)
                 .unwrap_or_else(PoisonError::into_inner);
         }
@@ -71,59 +71,55 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 ///
 /// # Errors
 /// The first failure of any file operation.
-pub fn run(commits: &Commits) -> Result<Report> {
-    let body: Vec<u8> = Bodies::new().piece(0, 0, commits.size).to_vec();
-    let queues: Vec<_> = commits
-        .directories
-        .iter()
-        .map(|_| Queue::default())
-        .collect();
-    for directory in &commits.directories {
+pub fn run(args: &CommitFilesArgs) -> Result<Report> {
+    let body: Vec<u8> = Bodies::new().chunk(0, 0, args.size).to_vec();
+    let queues: Vec<_> = args.directories.iter().map(|_| Queue::default()).collect();
+    for directory in &args.directories {
         fs::create_dir_all(directory)?;
     }
     let next = AtomicU64::new(0);
     let (started, cpu) = (Instant::now(), process_cpu());
-    let tally = thread::scope(|scope| {
-        for (directory, queue) in commits.directories.iter().zip(&queues) {
-            for _ in 0..commits.threads {
-                scope.spawn(|| drive(directory, queue, &body));
+    let stats = thread::scope(|scope| {
+        for (directory, queue) in args.directories.iter().zip(&queues) {
+            for _ in 0..args.threads {
+                scope.spawn(|| run_drive_worker(directory, queue, &body));
             }
         }
-        let clients: Vec<_> = (0..commits.clients)
-            .map(|_| scope.spawn(|| client(&queues, &next, commits.ops)))
+        let clients: Vec<_> = (0..args.clients)
+            .map(|_| scope.spawn(|| run_client(&queues, &next, args.ops)))
             .collect();
-        let mut all: Result<_> = Ok(Tally::default());
+        let mut total: Result<_> = Ok(Stats::default());
         for client in clients {
             let part = client
                 .join()
                 .unwrap_or_else(|_| Err(std::io::ErrorKind::Other.into()));
-            all = all.and_then(|mut tally| {
-                tally.merge(part?);
-                Ok(tally)
+            total = total.and_then(|mut stats| {
+                stats.merge(part?);
+                Ok(stats)
             });
         }
         for queue in &queues {
-            (0..commits.threads).for_each(|_| queue.push(None));
+            (0..args.threads).for_each(|_| queue.push(None));
         }
-        all
+        total
     })?;
     let (wall, cpu) = (started.elapsed(), process_cpu().saturating_sub(cpu));
     Ok(Report::new(
         "commit-files",
-        commits.size,
-        commits.clients,
+        args.size,
+        args.clients,
         wall,
         cpu,
-        tally,
+        stats,
     ))
 }
 
-fn client(queues: &[Queue], next: &AtomicU64, ops: u64) -> Result<Tally> {
-    let mut tally = Tally::default();
+fn run_client(queues: &[Queue], next: &AtomicU64, ops: u64) -> Result<Stats> {
+    let mut stats = Stats::default();
     loop {
         let object = next.fetch_add(1, Ordering::Relaxed);
         if object >= ops {
-            return Ok(tally);
+            return Ok(stats);
         }
         let started = Instant::now();
         let pending: Pending = Arc::new((Mutex::new((queues.len(), None)), Condvar::new()));
@@ -139,11 +135,13 @@ fn client(queues: &[Queue], next: &AtomicU64, ops: u64) -> Result<Tally> {
             return Err(error);
         }
         let micros = started.elapsed().as_micros();
-        tally.micros.push(u32::try_from(micros).unwrap_or(u32::MAX));
+        stats
+            .latencies_us
+            .push(u32::try_from(micros).unwrap_or(u32::MAX));
     }
 }
 
-fn drive(directory: &Path, queue: &Queue, body: &[u8]) {
+fn run_drive_worker(directory: &Path, queue: &Queue, body: &[u8]) {
     while let Some((object, pending)) = queue.pop() {
         let outcome = commit(directory, object, body);
         let (state, done) = &*pending;
@@ -157,40 +155,40 @@ fn drive(directory: &Path, queue: &Queue, body: &[u8]) {
 
 /// Spread over 64 directories, which is what is quickest on most file systems.
 fn commit(directory: &Path, object: u64, body: &[u8]) -> Result<()> {
-    let home = directory.join(format!("{:02x}", object % 64));
+    let subdir = directory.join(format!("{:02x}", object % 64));
     let staged = directory.join(format!("staged-{object}"));
     let mut file = File::create_new(&staged)?;
     file.write_all(body)?;
     file.sync_all()?;
     drop(file);
-    if !home.exists() {
-        fs::create_dir_all(&home)?;
+    if !subdir.exists() {
+        fs::create_dir_all(&subdir)?;
         File::open(directory)?.sync_all()?;
     }
-    fs::rename(&staged, home.join(object.to_string()))?;
-    File::open(&home)?.sync_all()
+    fs::rename(&staged, subdir.join(object.to_string()))?;
+    File::open(&subdir)?.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Commits, run};
+    use super::{CommitFilesArgs, run};
 
     #[test]
-    fn every_object_is_a_file_in_every_directory() {
+    fn writes_each_object_to_every_directory() {
         let root = std::env::temp_dir().join(format!("commit-files-{}", std::process::id()));
         let directories = vec![root.join("a"), root.join("b")];
-        let commits = Commits {
+        let args = CommitFilesArgs {
             directories,
             size: 100,
             clients: 4,
             threads: 2,
             ops: 50,
         };
-        let report = run(&commits).unwrap();
+        let report = run(&args).unwrap();
         assert_eq!(report.ops, 50);
         assert_eq!(std::fs::read(root.join("b/07/7")).unwrap().len(), 100);
         assert!(
-            run(&commits).is_ok(),
+            run(&args).is_ok(),
             "a second run replaces the files of the first"
         );
         std::fs::remove_dir_all(root).unwrap();

@@ -5,9 +5,9 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 
 use super::body::Bodies;
-use super::report::{Report, Tally, process_cpu};
-use super::run::Server;
-use super::wire::{Request, Want};
+use super::connection::{BodyHandling, Request};
+use super::report::{Report, Stats, process_cpu};
+use super::run::ServerArgs;
 
 /// What a page of ListObjectsV2 holds.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Page {
     /// Entries of `CommonPrefixes`.
     pub prefixes: u64,
     /// The first and last key, still escaped as XML.
-    pub ends: Option<(String, String)>,
+    pub key_range: Option<(String, String)>,
     /// To ask for the next page with.
     pub token: Option<String>,
 }
@@ -33,8 +33,8 @@ impl Page {
             return Err("not a page of a listing".into());
         }
         let (mut keys, mut first, mut last) = (0, "", "");
-        for piece in text.split("<Key>").skip(1) {
-            let key = piece.split('<').next().unwrap_or_default();
+        for fragment in text.split("<Key>").skip(1) {
+            let key = fragment.split('<').next().unwrap_or_default();
             if key <= last {
                 return Err(format!("key {key} after {last}"));
             }
@@ -48,7 +48,7 @@ impl Page {
         Ok(Self {
             keys,
             prefixes: text.matches("<CommonPrefixes>").count() as u64,
-            ends: (keys > 0).then(|| (first.to_owned(), last.to_owned())),
+            key_range: (keys > 0).then(|| (first.to_owned(), last.to_owned())),
             token: token.and_then(|rest| rest.split('<').next()).map(unescape),
         })
     }
@@ -62,7 +62,7 @@ pub fn page_query(prefix: &str, key: &str) -> String {
 
 /// What to list.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Listing {
+pub struct ListArgs {
     /// Bucket; it must exist.
     #[arg(long, default_value = "bench")]
     pub bucket: String,
@@ -82,39 +82,43 @@ pub struct Listing {
 ///
 /// # Errors
 /// On any answer but a page, on keys out of order, on a page that goes nowhere.
-pub async fn walk(server: &Server, listing: &Listing) -> Result<Report> {
+pub async fn run(server: &ServerArgs, args: &ListArgs) -> Result<Report> {
     let mut connection = server.connection(0, &Bodies::new());
-    let path = format!("/{}", listing.bucket);
+    let path = format!("/{}", args.bucket);
     let (mut token, mut last) = (None::<String>, String::new());
-    let mut tally = Tally::default();
+    let mut stats = Stats::default();
     let (started, cpu) = (Instant::now(), process_cpu());
     loop {
-        let query = query(listing, token.as_deref());
+        let query = query(args, token.as_deref());
         let request = Request {
             query: &query,
             ..Request::new("GET", &path)
         };
-        let asked = Instant::now();
-        let reply = connection.exchange(&request, Want::Text).await?;
-        if reply.status != 200 {
+        let sent_at = Instant::now();
+        let response = connection
+            .round_trip(&request, BodyHandling::Collect)
+            .await?;
+        if response.status != 200 {
             bail!(
                 "status {}: {}",
-                reply.status,
-                String::from_utf8_lossy(&reply.text)
+                response.status,
+                String::from_utf8_lossy(&response.body)
             );
         }
-        let micros = asked.elapsed().as_micros();
-        tally.micros.push(u32::try_from(micros).unwrap_or(u32::MAX));
-        tally.bytes += reply.text.len() as u64;
-        let page = Page::parse(&reply.text).map_err(anyhow::Error::msg)?;
-        tally.keys += page.keys + page.prefixes;
-        if let Some(repeat) = listing.repeat {
-            if tally.micros.len() as u64 >= repeat {
+        let micros = sent_at.elapsed().as_micros();
+        stats
+            .latencies_us
+            .push(u32::try_from(micros).unwrap_or(u32::MAX));
+        stats.bytes += response.body.len() as u64;
+        let page = Page::parse(&response.body).map_err(anyhow::Error::msg)?;
+        stats.keys += page.keys + page.prefixes;
+        if let Some(repeat) = args.repeat {
+            if stats.latencies_us.len() as u64 >= repeat {
                 break;
             }
             continue;
         }
-        if let Some((first, end)) = page.ends {
+        if let Some((first, end)) = page.key_range {
             if first <= last {
                 bail!("page starts at {first} after {last}");
             }
@@ -126,22 +130,18 @@ pub async fn walk(server: &Server, listing: &Listing) -> Result<Report> {
         token = page.token;
     }
     let (wall, cpu) = (started.elapsed(), process_cpu().saturating_sub(cpu));
-    Ok(Report::new("list", 0, 1, wall, cpu, tally))
+    Ok(Report::new("list", 0, 1, wall, cpu, stats))
 }
 
-fn query(listing: &Listing, token: Option<&str>) -> String {
+fn query(args: &ListArgs, token: Option<&str>) -> String {
     let mut query = String::new();
     if let Some(token) = token {
         query = format!("continuation-token={}&", encode(token));
     }
-    if !listing.delimiter.is_empty() {
-        query += &format!("delimiter={}&", encode(&listing.delimiter));
+    if !args.delimiter.is_empty() {
+        query += &format!("delimiter={}&", encode(&args.delimiter));
     }
-    query
-        + &format!(
-            "list-type=2&max-keys=1000&prefix={}",
-            encode(&listing.prefix)
-        )
+    query + &format!("list-type=2&max-keys=1000&prefix={}", encode(&args.prefix))
 }
 
 /// Percent-encodes all but the unreserved characters, as SigV4 wants queries.
@@ -160,7 +160,7 @@ pub(crate) fn encode(text: &str) -> String {
 
 /// Undoes the five named entities and the numeric ones that servers write in a token.
 fn unescape(text: &str) -> String {
-    let named = [
+    let entities = [
         ("&#34;", "\""),
         ("&#39;", "'"),
         ("&quot;", "\""),
@@ -169,7 +169,7 @@ fn unescape(text: &str) -> String {
         ("&gt;", ">"),
         ("&amp;", "&"),
     ];
-    named
+    entities
         .iter()
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
@@ -179,25 +179,25 @@ mod tests {
     use super::{Page, encode, unescape};
 
     #[test]
-    fn keys_out_of_order_are_no_page() {
+    fn rejects_unordered_keys_and_non_listings() {
         let page = b"<ListBucketResult><Key>b</Key><Key>a</Key></ListBucketResult>";
         assert!(Page::parse(page).is_err());
         assert!(Page::parse(b"<Error/>").is_err());
     }
 
     #[test]
-    fn a_page_counts_keys_and_prefixes_and_has_a_token() {
+    fn parses_counts_key_range_and_token() {
         let page = b"<ListBucketResult><NextContinuationToken>a&amp;b</NextContinuationToken>\
             <Contents><Key>a</Key></Contents><Contents><Key>b</Key></Contents>\
             <CommonPrefixes><Prefix>c/</Prefix></CommonPrefixes></ListBucketResult>";
         let page = Page::parse(page).unwrap();
         assert_eq!((page.keys, page.prefixes), (2, 1));
         assert_eq!(page.token.as_deref(), Some("a&b"));
-        assert_eq!(page.ends, Some(("a".into(), "b".into())));
+        assert_eq!(page.key_range, Some(("a".into(), "b".into())));
     }
 
     #[test]
-    fn tokens_survive_both_escapes() {
+    fn encodes_and_unescapes_tokens() {
         assert_eq!(encode("a/b=+é"), "a%2Fb%3D%2B%C3%A9");
         assert_eq!(unescape("&lt;&amp;lt;"), "<&lt;");
     }

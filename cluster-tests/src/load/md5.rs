@@ -8,16 +8,16 @@ use md5::{Digest, Md5};
 use super::body::Bodies;
 
 /// MiB per second of one stream on this core, over at least `least`.
-pub fn rate(least: Duration) -> f64 {
+pub fn rate(duration: Duration) -> f64 {
     let bodies = Bodies::new();
     let mut hash = Md5::new();
     let started = Instant::now();
-    let mut at = 0;
-    while started.elapsed() < least {
-        let piece = bodies.piece(0, at, u64::MAX);
-        hash.update(&piece);
-        at += piece.len() as u64;
+    let mut hashed = 0;
+    while started.elapsed() < duration {
+        let chunk = bodies.chunk(0, hashed, u64::MAX);
+        hash.update(&chunk);
+        hashed += chunk.len() as u64;
     }
     black_box(hash.finalize());
-    at as f64 / (1 << 20) as f64 / started.elapsed().as_secs_f64()
+    hashed as f64 / (1 << 20) as f64 / started.elapsed().as_secs_f64()
 }

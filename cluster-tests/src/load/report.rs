@@ -9,9 +9,9 @@ use serde::Serialize;
 
 /// Latencies and outcomes of one worker, or of all once merged.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct Stats {
     /// One entry per request that succeeded, in microseconds.
-    pub micros: Vec<u32>,
+    pub latencies_us: Vec<u32>,
     /// Bytes of bodies sent or received by requests that succeeded.
     pub bytes: u64,
     /// Keys seen by listings.
@@ -20,20 +20,20 @@ pub struct Tally {
     pub failures: BTreeMap<String, u64>,
 }
 
-impl Tally {
+impl Stats {
     /// Adds what another worker counted.
     pub fn merge(&mut self, other: Self) {
-        self.micros.extend(other.micros);
+        self.latencies_us.extend(other.latencies_us);
         self.bytes += other.bytes;
         self.keys += other.keys;
-        for (what, count) in other.failures {
-            *self.failures.entry(what).or_default() += count;
+        for (kind, count) in other.failures {
+            *self.failures.entry(kind).or_default() += count;
         }
     }
 
     /// Counts one failure.
-    pub fn fail(&mut self, what: String) {
-        *self.failures.entry(what).or_default() += 1;
+    pub fn record_failure(&mut self, kind: String) {
+        *self.failures.entry(kind).or_default() += 1;
     }
 }
 
@@ -80,12 +80,12 @@ impl Report {
         clients: usize,
         wall: Duration,
         cpu: Duration,
-        tally: Tally,
+        stats: Stats,
     ) -> Self {
-        let mut micros = tally.micros;
+        let mut micros = stats.latencies_us;
         micros.sort_unstable();
-        let at = |part: usize| {
-            let index = (micros.len() * part / 1000).min(micros.len().saturating_sub(1));
+        let quantile = |per_mille: usize| {
+            let index = (micros.len() * per_mille / 1000).min(micros.len().saturating_sub(1));
             micros.get(index).copied().unwrap_or_default()
         };
         let seconds = wall.as_secs_f64().max(1e-9);
@@ -95,17 +95,17 @@ impl Report {
             size,
             clients,
             ops: micros.len() as u64,
-            errors: tally.failures.values().sum(),
+            errors: stats.failures.values().sum(),
             seconds,
             ops_per_s: ops / seconds,
-            mib_per_s: tally.bytes as f64 / seconds / (1 << 20) as f64,
-            keys_per_s: tally.keys as f64 / seconds,
-            keys: tally.keys,
-            p50_us: at(500),
-            p99_us: at(990),
-            max_us: at(1000),
+            mib_per_s: stats.bytes as f64 / seconds / (1 << 20) as f64,
+            keys_per_s: stats.keys as f64 / seconds,
+            keys: stats.keys,
+            p50_us: quantile(500),
+            p99_us: quantile(990),
+            max_us: quantile(1000),
             client_cpu_us: cpu.as_secs_f64() * 1e6 / ops.max(1.0),
-            failures: tally.failures,
+            failures: stats.failures,
         }
     }
 }
@@ -129,8 +129,8 @@ impl fmt::Display for Report {
         if self.keys > 0 {
             write!(out, " {} keys {:.0} keys/s", self.keys, self.keys_per_s)?;
         }
-        for (what, count) in &self.failures {
-            write!(out, "\n  FAILED {count}: {what}")?;
+        for (kind, count) in &self.failures {
+            write!(out, "\n  FAILED {count}: {kind}")?;
         }
         Ok(())
     }
@@ -149,17 +149,17 @@ pub fn process_cpu() -> Duration {
 mod tests {
     use std::time::Duration;
 
-    use super::{Report, Tally};
+    use super::{Report, Stats};
 
     #[test]
-    fn percentiles_are_of_the_sorted_latencies() {
-        let mut tally = Tally {
-            micros: (1..=1000).rev().collect(),
-            ..Tally::default()
+    fn computes_percentiles_from_unsorted_latencies() {
+        let mut stats = Stats {
+            latencies_us: (1..=1000).rev().collect(),
+            ..Stats::default()
         };
-        tally.fail("503".into());
+        stats.record_failure("503".into());
         let second = Duration::from_secs(2);
-        let report = Report::new("put", 1, 1, second, second, tally);
+        let report = Report::new("put", 1, 1, second, second, stats);
         assert_eq!(
             (report.p50_us, report.p99_us, report.max_us),
             (501, 991, 1000)

@@ -11,25 +11,27 @@ use anyhow::{Context, Result, ensure};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
-use super::body::{Bodies, Check};
+use super::body::{Bodies, VerifyMode};
+use super::connection::{
+    Body, BodyHandling, Connection, Endpoint, HttpResponse, PayloadSigning, Request,
+};
 use super::list;
-use super::report::{Report, Tally, process_cpu};
+use super::report::{Report, Stats, process_cpu};
 use super::sign::Signer;
-use super::socket::{Tls, trusting};
-use super::wire::{Body, Connection, Endpoint, Payload, Reply, Request, Want};
+use super::socket::{TlsConfig, load_tls_config};
 
 /// Failures whose text is kept; the rest are counted by status alone.
-const TEXT_KEPT: usize = 160;
+const MAX_ERROR_CHARS: usize = 160;
 
 /// Where to ask and how.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Server {
+pub struct ServerArgs {
     /// Addresses of the server, or of several nodes of one: connections take turns.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:9000")]
     pub address: Vec<SocketAddr>,
     /// Speak TLS, and believe the authority in this file.
-    #[arg(long, value_name = "FILE", value_parser = trusting)]
-    pub tls: Option<Tls>,
+    #[arg(long, value_name = "FILE", value_parser = load_tls_config)]
+    pub tls: Option<TlsConfig>,
     /// Access key.
     #[arg(long, env = "SARSEN_ROOT_USER", default_value = "benchuser")]
     pub access: String,
@@ -44,10 +46,10 @@ pub struct Server {
     pub region: String,
     /// How bodies are signed.
     #[arg(long, value_enum, default_value = "unsigned")]
-    pub payload: Payload,
+    pub payload: PayloadSigning,
 }
 
-impl Server {
+impl ServerArgs {
     /// The connection of a client, which is opened when first used.
     pub fn connection(&self, client: usize, bodies: &Bodies) -> Connection {
         let endpoint = Endpoint {
@@ -89,7 +91,7 @@ pub enum Op {
 
 /// How many of what.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Work {
+pub struct Workload {
     /// Bucket; it must exist.
     #[arg(long, default_value = "bench")]
     pub bucket: String,
@@ -119,10 +121,10 @@ pub struct Work {
     pub seconds: Option<f64>,
     /// How closely bodies are compared.
     #[arg(long, value_enum, default_value = "sample")]
-    pub check: Check,
+    pub check: VerifyMode,
 }
 
-impl Work {
+impl Workload {
     /// The path of key number `index`.
     pub fn path(&self, index: u64) -> String {
         let Self { bucket, prefix, .. } = self;
@@ -135,9 +137,9 @@ impl Work {
 
 /// What all connections of a run share.
 struct Shared {
-    server: Server,
+    server: ServerArgs,
     op: Op,
-    work: Work,
+    workload: Workload,
     bodies: Bodies,
     next: AtomicU64,
     clients: AtomicUsize,
@@ -147,16 +149,16 @@ struct Shared {
 ///
 /// # Errors
 /// If neither a number of requests nor a time is given, or a thread cannot start.
-pub fn run(server: &Server, op: Op, work: &Work) -> Result<Report> {
+pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
     ensure!(
-        work.ops.is_some() || work.seconds.is_some(),
+        workload.ops.is_some() || workload.seconds.is_some(),
         "give --ops or --seconds"
     );
-    let threads = work.threads.clamp(1, work.clients.max(1));
+    let threads = workload.threads.clamp(1, workload.clients.max(1));
     let shared = Arc::new(Shared {
         server: server.clone(),
         op,
-        work: work.clone(),
+        workload: workload.clone(),
         bodies: Bodies::new(),
         next: AtomicU64::new(0),
         clients: AtomicUsize::new(0),
@@ -164,7 +166,7 @@ pub fn run(server: &Server, op: Op, work: &Work) -> Result<Report> {
     let ready = Arc::new(Barrier::new(threads + 1));
     let mut workers = Vec::new();
     for index in 0..threads {
-        let clients = work.clients / threads + usize::from(index < work.clients % threads);
+        let clients = workload.clients / threads + usize::from(index < workload.clients % threads);
         let (shared, ready) = (Arc::clone(&shared), Arc::clone(&ready));
         let body = move || worker(&shared, clients, &ready);
         workers.push(
@@ -175,103 +177,112 @@ pub fn run(server: &Server, op: Op, work: &Work) -> Result<Report> {
     }
     ready.wait();
     let (started, cpu) = (Instant::now(), process_cpu());
-    let mut tally = Tally::default();
+    let mut stats = Stats::default();
     for worker in workers {
         let part = worker.join().ok().context("a load thread panicked")??;
-        tally.merge(part);
+        stats.merge(part);
     }
     let (wall, cpu) = (started.elapsed(), process_cpu().saturating_sub(cpu));
     let name = format!("{op:?}").to_lowercase();
     Ok(Report::new(
         &name,
-        work.size,
-        work.clients,
+        workload.size,
+        workload.clients,
         wall,
         cpu,
-        tally,
+        stats,
     ))
 }
 
 /// Runs `clients` connections on this thread until the work is done.
-fn worker(shared: &Arc<Shared>, clients: usize, ready: &Barrier) -> Result<Tally> {
+fn worker(shared: &Arc<Shared>, clients: usize, ready: &Barrier) -> Result<Stats> {
     let runtime = Builder::new_current_thread().enable_all().build();
     ready.wait();
     let deadline = shared
-        .work
+        .workload
         .seconds
         .map(|seconds| Instant::now() + Duration::from_secs_f64(seconds));
     let local = LocalSet::new();
     let tasks: Vec<_> = (0..clients)
-        .map(|_| local.spawn_local(client(Arc::clone(shared), deadline)))
+        .map(|_| local.spawn_local(run_client(Arc::clone(shared), deadline)))
         .collect();
     runtime?.block_on(local.run_until(async {
-        let mut tally = Tally::default();
+        let mut stats = Stats::default();
         for task in tasks {
-            tally.merge(task.await?);
+            stats.merge(task.await?);
         }
-        Ok(tally)
+        Ok(stats)
     }))
 }
 
-async fn client(shared: Arc<Shared>, deadline: Option<Instant>) -> Tally {
+async fn run_client(shared: Arc<Shared>, deadline: Option<Instant>) -> Stats {
     let number = shared.clients.fetch_add(1, Ordering::Relaxed);
     let mut connection = shared.server.connection(number, &shared.bodies);
-    let mut tally = Tally::default();
-    let mut signers = VecDeque::from(shared.server.signers(number, shared.work.clients));
+    let mut stats = Stats::default();
+    let mut signers = VecDeque::from(shared.server.signers(number, shared.workload.clients));
     if let Some(first) = signers.pop_front() {
-        connection.sign_as(first);
+        connection.replace_signer(first);
     }
-    let ops = shared.work.ops.unwrap_or(u64::MAX);
+    let ops = shared.workload.ops.unwrap_or(u64::MAX);
     loop {
         let number = shared.next.fetch_add(1, Ordering::Relaxed);
         let started = Instant::now();
         if number >= ops || deadline.is_some_and(|deadline| started >= deadline) {
-            return tally;
+            return stats;
         }
         if let Some(next) = signers.pop_front() {
-            signers.push_back(connection.sign_as(next));
+            signers.push_back(connection.replace_signer(next));
         }
-        match once(&shared, &mut connection, number).await {
-            Ok(done) => {
+        match send_one(&shared, &mut connection, number).await {
+            Ok(transferred) => {
                 let micros = started.elapsed().as_micros();
-                tally.micros.push(u32::try_from(micros).unwrap_or(u32::MAX));
-                tally.bytes += done.bytes;
-                tally.keys += done.keys;
+                stats
+                    .latencies_us
+                    .push(u32::try_from(micros).unwrap_or(u32::MAX));
+                stats.bytes += transferred.bytes;
+                stats.keys += transferred.keys;
             }
-            Err(failure) => tally.fail(failure),
+            Err(failure) => stats.record_failure(failure),
         }
     }
 }
 
 /// What one good request moved.
-struct Done {
+struct Transferred {
     bytes: u64,
     keys: u64,
 }
 
-async fn once(shared: &Shared, connection: &mut Connection, number: u64) -> Result<Done, String> {
+async fn send_one(
+    shared: &Shared,
+    connection: &mut Connection,
+    number: u64,
+) -> Result<Transferred, String> {
     let Shared {
-        op, work, bodies, ..
+        op,
+        workload,
+        bodies,
+        ..
     } = shared;
-    let keys = work.keys.max(1);
+    let keys = workload.keys.max(1);
     let index = match op {
         Op::Put | Op::Delete => number,
         // A multiplication by an odd constant visits keys in no order that a cache likes.
         Op::Get | Op::Head | Op::Page => (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % keys,
     };
-    let path = work.path(index);
+    let path = workload.path(index);
     let seed = bodies.seed(&path);
-    let bucket = format!("/{}", work.bucket);
+    let bucket = format!("/{}", workload.bucket);
     let query = match op {
         Op::Page => list::page_query("", path.get(bucket.len() + 1..).unwrap_or_default()),
         _ => String::new(),
     };
-    let want = match op {
-        Op::Get => Want::Object {
+    let handling = match op {
+        Op::Get => BodyHandling::Verify {
             seed,
-            check: work.check,
+            check: workload.check,
         },
-        _ => Want::Text,
+        _ => BodyHandling::Collect,
     };
     let method = match op {
         Op::Put => "PUT",
@@ -281,44 +292,51 @@ async fn once(shared: &Shared, connection: &mut Connection, number: u64) -> Resu
     };
     let target = if *op == Op::Page { &bucket } else { &path };
     let body = match op {
-        Op::Put => Body::whole(seed, work.size),
-        _ => Body::Nothing,
+        Op::Put => Body::generated(seed, workload.size),
+        _ => Body::Absent,
     };
     let request = Request {
         query: &query,
         body,
         ..Request::new(method, target)
     };
-    let reply = connection.exchange(&request, want).await;
-    judge(*op, work.size, reply)
+    let response = connection.round_trip(&request, handling).await;
+    check_response(*op, workload.size, response)
 }
 
 /// Sorts an answer into good and bad, and the bad by kind.
-fn judge(op: Op, size: u64, reply: std::io::Result<Reply>) -> Result<Done, String> {
-    let reply = reply.map_err(|error| format!("i/o: {error}"))?;
-    if !(200..300).contains(&reply.status) {
-        let text = String::from_utf8_lossy(&reply.text);
+fn check_response(
+    op: Op,
+    size: u64,
+    response: std::io::Result<HttpResponse>,
+) -> Result<Transferred, String> {
+    let response = response.map_err(|error| format!("i/o: {error}"))?;
+    if !(200..300).contains(&response.status) {
+        let text = String::from_utf8_lossy(&response.body);
         let code = text
             .split("<Code>")
             .nth(1)
             .and_then(|rest| rest.split('<').next());
-        let code = code.map_or_else(|| text.chars().take(TEXT_KEPT).collect(), str::to_owned);
-        return Err(format!("status {} {code}", reply.status));
+        let code = code.map_or_else(
+            || text.chars().take(MAX_ERROR_CHARS).collect(),
+            str::to_owned,
+        );
+        return Err(format!("status {} {code}", response.status));
     }
     match op {
-        Op::Get | Op::Head if reply.length != size => Err(format!("length {}", reply.length)),
-        Op::Get if !reply.intact => Err("wrong bytes".into()),
-        Op::Get | Op::Put => Ok(Done {
+        Op::Get | Op::Head if response.length != size => Err(format!("length {}", response.length)),
+        Op::Get if !response.intact => Err("wrong bytes".into()),
+        Op::Get | Op::Put => Ok(Transferred {
             bytes: size,
             keys: 0,
         }),
         Op::Page => {
-            let page = list::Page::parse(&reply.text)?;
-            Ok(Done {
-                bytes: reply.text.len() as u64,
+            let page = list::Page::parse(&response.body)?;
+            Ok(Transferred {
+                bytes: response.body.len() as u64,
                 keys: page.keys,
             })
         }
-        Op::Head | Op::Delete => Ok(Done { bytes: 0, keys: 0 }),
+        Op::Head | Op::Delete => Ok(Transferred { bytes: 0, keys: 0 }),
     }
 }

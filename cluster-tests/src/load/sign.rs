@@ -11,24 +11,24 @@ use sha2::{Digest, Sha256};
 /// The payload hash of a request whose body is not signed.
 pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The SHA-256 of nothing.
-pub const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+pub const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// Who signs, for which region, and the key of the day.
 #[derive(Debug, Clone)]
 pub struct Signer {
-    access: String,
-    secret: String,
+    access_key: String,
+    secret_key: String,
     region: String,
     day: u64,
-    key: [u8; 32],
+    signing_key: [u8; 32],
     second: u64,
-    stamp: String,
+    timestamp: String,
     canonical: String,
 }
 
 /// The parts of a request that a signature covers.
 #[derive(Debug, Clone, Copy)]
-pub struct Target<'a> {
+pub struct SigningInput<'a> {
     /// Upper case.
     pub method: &'a str,
     /// `host:port` as in the Host header.
@@ -45,38 +45,38 @@ pub struct Target<'a> {
 
 impl Signer {
     /// A signer for the service `s3`.
-    pub fn new(access: &str, secret: &str, region: &str) -> Self {
+    pub fn new(access_key: &str, secret_key: &str, region: &str) -> Self {
         Self {
-            access: access.into(),
-            secret: secret.into(),
+            access_key: access_key.into(),
+            secret_key: secret_key.into(),
             region: region.into(),
             day: u64::MAX,
-            key: [0; 32],
+            signing_key: [0; 32],
             second: u64::MAX,
-            stamp: String::new(),
+            timestamp: String::new(),
             canonical: String::new(),
         }
     }
 
     /// Appends the three header lines that authenticate `target` now.
-    pub fn write_headers(&mut self, target: &Target<'_>, out: &mut String) {
+    pub fn write_headers(&mut self, target: &SigningInput<'_>, out: &mut String) {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .expect("a clock after 1970");
         self.write_headers_at(target, now.as_secs(), out);
     }
 
-    fn write_headers_at(&mut self, target: &Target<'_>, second: u64, out: &mut String) {
-        self.turn(second);
+    fn write_headers_at(&mut self, target: &SigningInput<'_>, second: u64, out: &mut String) {
+        self.advance_to(second);
         let Self {
-            stamp,
+            timestamp,
             region,
             canonical,
             ..
         } = self;
-        let date = stamp.split('T').next().unwrap_or_default();
+        let date = timestamp.split('T').next().unwrap_or_default();
         canonical.clear();
-        let Target {
+        let SigningInput {
             method,
             host,
             path,
@@ -84,7 +84,7 @@ impl Signer {
             copy_source,
             payload,
         } = target;
-        let (copied, copy_name) = match copy_source {
+        let (copy_header, copy_name) = match copy_source {
             Some(source) => (
                 format!("x-amz-copy-source:{source}\n"),
                 "x-amz-copy-source;",
@@ -93,18 +93,18 @@ impl Signer {
         };
         let written = write!(
             canonical,
-            "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{payload}\n{copied}\
-             x-amz-date:{stamp}\n\nhost;x-amz-content-sha256;{copy_name}x-amz-date\n{payload}"
+            "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{payload}\n{copy_header}\
+             x-amz-date:{timestamp}\n\nhost;x-amz-content-sha256;{copy_name}x-amz-date\n{payload}"
         );
         debug_assert!(written.is_ok());
         let hash = hex(&Sha256::digest(canonical.as_bytes()));
         canonical.clear();
         let written = write!(
             canonical,
-            "AWS4-HMAC-SHA256\n{stamp}\n{date}/{region}/s3/aws4_request\n{hash}"
+            "AWS4-HMAC-SHA256\n{timestamp}\n{date}/{region}/s3/aws4_request\n{hash}"
         );
         debug_assert!(written.is_ok());
-        let signature = hex(&mac(&self.key, canonical.as_bytes()));
+        let signature = hex(&mac(&self.signing_key, canonical.as_bytes()));
         if let Some(source) = copy_source {
             out.push_str("x-amz-copy-source: ");
             out.push_str(source);
@@ -112,28 +112,28 @@ impl Signer {
         }
         let written = write!(
             out,
-            "x-amz-content-sha256: {payload}\r\nx-amz-date: {stamp}\r\nauthorization: \
+            "x-amz-content-sha256: {payload}\r\nx-amz-date: {timestamp}\r\nauthorization: \
              AWS4-HMAC-SHA256 Credential={}/{date}/{region}/s3/aws4_request,SignedHeaders=host;\
              x-amz-content-sha256;{copy_name}x-amz-date,Signature={signature}\r\n",
-            self.access
+            self.access_key
         );
         debug_assert!(written.is_ok());
     }
 
     /// Makes the stamp of this second and, on a new day, its key.
-    fn turn(&mut self, second: u64) {
+    fn advance_to(&mut self, second: u64) {
         if second == self.second {
             return;
         }
         self.second = second;
-        self.stamp = stamp(second);
+        self.timestamp = format_timestamp(second);
         if self.day != second / 86_400 {
             self.day = second / 86_400;
-            let date = self.stamp.split('T').next().unwrap_or_default();
-            let start = format!("AWS4{}", self.secret);
+            let date = self.timestamp.split('T').next().unwrap_or_default();
+            let start = format!("AWS4{}", self.secret_key);
             let key = mac(start.as_bytes(), date.as_bytes());
             let key = mac(&key, self.region.as_bytes());
-            self.key = mac(&mac(&key, b"s3"), b"aws4_request");
+            self.signing_key = mac(&mac(&key, b"s3"), b"aws4_request");
         }
     }
 }
@@ -154,7 +154,7 @@ fn mac(key: &[u8], data: &[u8]) -> [u8; 32] {
 }
 
 /// `20261123T104500Z` for seconds since 1970 (Hinnant's civil_from_days).
-fn stamp(second: u64) -> String {
+fn format_timestamp(second: u64) -> String {
     let (days, rest) = (second / 86_400 + 719_468, second % 86_400);
     let (era, day_of_era) = (days / 146_097, days % 146_097);
     let year_of_era =
@@ -177,34 +177,34 @@ fn stamp(second: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{EMPTY, Signer, Target, stamp};
+    use super::{EMPTY_SHA256, Signer, SigningInput, format_timestamp};
 
     #[test]
-    fn the_stamp_knows_leap_years() {
-        assert_eq!(stamp(0), "19700101T000000Z");
-        assert_eq!(stamp(951_827_696), "20000229T123456Z");
-        assert_eq!(stamp(1_369_353_600), "20130524T000000Z");
+    fn timestamp_handles_leap_years() {
+        assert_eq!(format_timestamp(0), "19700101T000000Z");
+        assert_eq!(format_timestamp(951_827_696), "20000229T123456Z");
+        assert_eq!(format_timestamp(1_369_353_600), "20130524T000000Z");
     }
 
     /// The GET bucket lifecycle example of the S3 reference, "Examples: Signature Calculations".
     #[test]
-    fn the_published_example_has_its_signature() {
+    fn signature_matches_aws_example() {
         let mut signer = Signer::new(
             "AKIAIOSFODNN7EXAMPLE",
             "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY",
             "us-east-1",
         );
-        let target = Target {
+        let target = SigningInput {
             method: "GET",
             host: "examplebucket.s3.amazonaws.com",
             path: "/",
             query: "lifecycle=",
             copy_source: None,
-            payload: EMPTY,
+            payload: EMPTY_SHA256,
         };
         let mut headers = String::new();
         signer.write_headers_at(&target, 1_369_353_600, &mut headers);
-        let wanted = "Signature=fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543";
-        assert!(headers.contains(wanted), "{headers}");
+        let expected = "Signature=fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543";
+        assert!(headers.contains(expected), "{headers}");
     }
 }

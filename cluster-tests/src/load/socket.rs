@@ -13,14 +13,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// How a server is believed.
-pub type Tls = Arc<ClientConfig>;
+pub type TlsConfig = Arc<ClientConfig>;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Socket for S {}
 
 /// Believes the authority whose certificate is in this file.
-pub(super) fn trusting(path: &str) -> anyhow::Result<Tls> {
+pub(super) fn load_tls_config(path: &str) -> anyhow::Result<TlsConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path)?)?;
     Ok(Arc::new(
@@ -30,7 +30,10 @@ pub(super) fn trusting(path: &str) -> anyhow::Result<Tls> {
     ))
 }
 
-pub(super) async fn connect(address: SocketAddr, tls: Option<Tls>) -> Result<Box<dyn Socket>> {
+pub(super) async fn connect(
+    address: SocketAddr,
+    tls: Option<TlsConfig>,
+) -> Result<Box<dyn Socket>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(match tls.map(TlsConnector::from) {

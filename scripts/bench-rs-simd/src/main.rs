@@ -6,11 +6,11 @@ mod measure;
 
 use reed_solomon_erasure::galois_8::ReedSolomon;
 
-use crate::measure::{Coder, GEOMETRIES, head, line, measure};
+use crate::measure::{Coder, GEOMETRIES, header, line, measure};
 
 struct Crate(ReedSolomon);
 
-impl Coder for Crate {
+impl Coder for ReferenceCoder {
     fn encode(&self, shards: &mut [&mut [u8]]) {
         self.0.encode(shards).expect("a whole stripe");
     }
@@ -28,9 +28,9 @@ impl Coder for Crate {
 }
 
 fn main() {
-    println!("{}", head());
+    println!("{}", header());
     for (data, parity) in GEOMETRIES {
-        let coder = Crate(ReedSolomon::new(data, parity).expect("a legal geometry"));
+        let coder = ReferenceCoder(ReedSolomon::new(data, parity).expect("a legal geometry"));
         let speed = measure(&coder, data, parity);
         println!("{}", line("simd-accel", data, parity, &speed));
     }

@@ -62,13 +62,13 @@ impl Budget {
 mod tests {
     use types::{BucketName, ObjectKey};
 
-    use super::super::{Context, Effect, Policy, Question, decide};
+    use super::super::{AccessRequest, ConditionValues, Effect, Policy, evaluate_all};
     use super::*;
     use crate::action::Action;
     use crate::permit::Resource;
 
-    fn limited(referer: &str) -> Context {
-        let mut context = Context::default();
+    fn limited(referer: &str) -> ConditionValues {
+        let mut context = ConditionValues::default();
         context.set("aws:Referer", referer);
         context.limit_work();
         context
@@ -79,9 +79,9 @@ mod tests {
         Resource::Object(bucket, ObjectKey::parse(key).unwrap())
     }
 
-    fn get(policy: &Policy, resource: &Resource, context: &Context) -> Option<Effect> {
-        let question = Question::new(Some("eve"), Action::GetObject, resource, context);
-        decide([policy], &question)
+    fn get(policy: &Policy, resource: &Resource, context: &ConditionValues) -> Option<Effect> {
+        let request = AccessRequest::new(Some("eve"), Action::GetObject, resource, context);
+        evaluate_all([policy], &request)
     }
 
     /// Allows everything, and has one more statement with this effect and these fields.
@@ -90,7 +90,7 @@ mod tests {
             r#"{{"Statement": [{{"Effect": "{effect}", "Action": "s3:*", {fields}}},
             {{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}}]}}"#
         );
-        Policy::of_identity(&text).unwrap()
+        Policy::parse_for_identity(&text).unwrap()
     }
 
     fn on_referer(operator: &str, pattern: &str) -> String {
@@ -115,12 +115,12 @@ mod tests {
                 format!(r#""NotResource": [{resources}]"#),
             ] {
                 let (policy, context) = (policy_with(effect, &fields), limited(&referer));
-                let what = format!("{effect} {fields:.70}");
-                let decided = get(&policy, &resource, &context);
-                assert_eq!(decided, Some(Effect::Deny), "{what}");
-                assert!(context.overruns() > 0, "{what}");
+                let label = format!("{effect} {fields:.70}");
+                let result = get(&policy, &resource, &context);
+                assert_eq!(result, Some(Effect::Deny), "{label}");
+                assert!(context.overruns() > 0, "{label}");
                 let denies = policy.denies(None, Action::GetObject, &resource, &context);
-                assert!(denies, "{what}");
+                assert!(denies, "{label}");
             }
         }
     }
@@ -133,8 +133,8 @@ mod tests {
             budget.spend(steps).is_some()
         };
         assert!(!decide(DECISION_STEPS_MAX + 1));
-        let granted = (0..1000).filter(|_| decide(DECISION_STEPS_MAX)).count();
-        assert_eq!(granted, REQUEST_STEPS / DECISION_STEPS_MAX - 1);
+        let grant = (0..1000).filter(|_| decide(DECISION_STEPS_MAX)).count();
+        assert_eq!(grant, REQUEST_STEPS / DECISION_STEPS_MAX - 1);
         assert!((0..1000).all(|_| decide(STEPS_PER_DECISION)));
     }
 

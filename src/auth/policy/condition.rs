@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use types::Timestamp;
 
-use super::context::Context;
+use super::context::ConditionValues;
 use super::network::Network;
 use super::pattern::{Pattern, Syntax};
 use super::{Effect, keys};
@@ -16,18 +16,18 @@ const ARN_PARTS: usize = 6;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Condition {
     key: String,
-    of: Of,
+    quantifier: Quantifier,
     /// `…IfExists`: holds where the key has no value.
     if_exists: bool,
     negated: bool,
-    test: Test,
+    predicate: Predicate,
     /// Overrides `of` if the key has values; see [`Self::for_effect`].
-    spellings: Option<Of>,
+    tag_quantifier: Option<Quantifier>,
 }
 
 /// How several values of a request count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Of {
+enum Quantifier {
     One,
     /// `ForAllValues:`
     All,
@@ -37,21 +37,21 @@ enum Of {
 
 /// What a value must be: any of those that the policy names.
 #[derive(Debug, Clone, PartialEq)]
-enum Test {
+enum Predicate {
     Text(Vec<Pattern>),
     /// Names of six parts with colons in between, each of which is compared for itself.
     Arn(Vec<[Pattern; ARN_PARTS]>),
     Bytes(Vec<Vec<u8>>),
-    Truth(Vec<bool>),
-    Number(Compare, Vec<f64>),
-    Date(Compare, Vec<Timestamp>),
+    Bool(Vec<bool>),
+    Number(Comparison, Vec<f64>),
+    Date(Comparison, Vec<Timestamp>),
     Network(Vec<Network>),
     /// `Null`: whether there must be no value.
-    Absent(Vec<bool>),
+    Null(Vec<bool>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Compare {
+enum Comparison {
     Equal,
     Less,
     LessOrEqual,
@@ -59,7 +59,7 @@ enum Compare {
     GreaterOrEqual,
 }
 
-impl Compare {
+impl Comparison {
     fn holds<T: PartialOrd>(self, value: &T, bound: &T) -> bool {
         match self {
             Self::Equal => value == bound,
@@ -71,12 +71,12 @@ impl Compare {
     }
 }
 
-fn date(text: &str) -> Option<Timestamp> {
+fn parse_timestamp(text: &str) -> Option<Timestamp> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Some(Timestamp::from_millis(seconds.checked_mul(1000)?));
     }
     // `2020-04-01T00:00:00Z`, or the day alone.
-    let compact: String = text.chars().filter(|at| !matches!(at, '-' | ':')).collect();
+    let compact: String = text.chars().filter(|c| !matches!(c, '-' | ':')).collect();
     match compact.len() {
         8 => parse_date(&format!("{compact}T000000Z")),
         _ => parse_date(&compact),
@@ -91,10 +91,10 @@ impl Condition {
         values: &[String],
         variables: bool,
     ) -> Result<Self, String> {
-        let (of, name) = match operator.split_once(':') {
-            None => (Of::One, operator),
-            Some(("ForAllValues", name)) => (Of::All, name),
-            Some(("ForAnyValue", name)) => (Of::Any, name),
+        let (quantifier, name) = match operator.split_once(':') {
+            None => (Quantifier::One, operator),
+            Some(("ForAllValues", name)) => (Quantifier::All, name),
+            Some(("ForAnyValue", name)) => (Quantifier::Any, name),
             Some(_) => return Err(format!("Invalid Condition type : {operator}")),
         };
         let (name, if_exists) = match name.strip_suffix("IfExists") {
@@ -104,15 +104,15 @@ impl Condition {
         if values.is_empty() {
             return Err(format!("Missing values in a Condition: {operator}"));
         }
-        let (negated, test) = test(name, values, variables)
+        let (negated, predicate) = parse_predicate(name, values, variables)
             .ok_or_else(|| format!("Invalid Condition type : {operator}"))??;
         Ok(Self {
             key: key.to_ascii_lowercase(),
-            of,
+            quantifier,
             if_exists,
             negated,
-            test,
-            spellings: None,
+            predicate,
+            tag_quantifier: None,
         })
     }
 
@@ -121,11 +121,14 @@ impl Condition {
     /// Tag keys are case-sensitive and condition keys are not, so `team` and `Team` are two values
     /// of one key. An Allow needs all of them to meet the condition, and a Deny only one.
     pub(super) fn for_effect(self, effect: Effect) -> Self {
-        let spellings = keys::is_tag(&self.key).then_some(match effect {
-            Effect::Allow => Of::All,
-            Effect::Deny => Of::Any,
+        let tag_quantifier = keys::is_tag(&self.key).then_some(match effect {
+            Effect::Allow => Quantifier::All,
+            Effect::Deny => Quantifier::Any,
         });
-        Self { spellings, ..self }
+        Self {
+            tag_quantifier,
+            ..self
+        }
     }
 
     /// The key in lower case.
@@ -134,101 +137,115 @@ impl Condition {
     }
 
     /// Whether it lets only some values pass that the policy names.
-    pub(super) fn is_narrow(&self) -> bool {
-        !self.negated && !self.if_exists && self.of != Of::All
+    pub(super) fn is_allowlist(&self) -> bool {
+        !self.negated && !self.if_exists && self.quantifier != Quantifier::All
     }
 
     /// Returns roughly the bytes that the condition occupies.
     pub(super) fn memory_size(&self) -> usize {
-        let values: usize = match &self.test {
-            Test::Text(patterns) => patterns.iter().map(Pattern::memory_size).sum(),
-            Test::Arn(names) => names.iter().flatten().map(Pattern::memory_size).sum(),
-            Test::Bytes(all) => all.iter().map(|one| size_of_val(one) + one.len()).sum(),
-            test => test.value_count() * size_of::<Network>(),
+        let values: usize = match &self.predicate {
+            Predicate::Text(patterns) => patterns.iter().map(Pattern::memory_size).sum(),
+            Predicate::Arn(names) => names.iter().flatten().map(Pattern::memory_size).sum(),
+            Predicate::Bytes(all) => all.iter().map(|one| size_of_val(one) + one.len()).sum(),
+            predicate => predicate.value_count() * size_of::<Network>(),
         };
         size_of::<Self>() + self.key.len() + values
     }
 
-    pub(super) fn holds(&self, context: &Context) -> bool {
-        let mut found = context.all(&self.key).peekable();
-        let is_absent = found.peek().is_none();
-        if let Test::Absent(wanted) = &self.test {
-            return context.spend(wanted.len()).is_some() && wanted.contains(&is_absent);
+    pub(super) fn evaluate(&self, context: &ConditionValues) -> bool {
+        let mut actual = context.get_all(&self.key).peekable();
+        let is_absent = actual.peek().is_none();
+        if let Predicate::Null(expected) = &self.predicate {
+            return context.spend(expected.len()).is_some() && expected.contains(&is_absent);
         }
-        let passes = |value: &str| self.test.passes(value, context);
-        match self.spellings.filter(|_| !is_absent).unwrap_or(self.of) {
+        let passes = |value: &str| self.predicate.matches(value, context);
+        match self
+            .tag_quantifier
+            .filter(|_| !is_absent)
+            .unwrap_or(self.quantifier)
+        {
             _ if is_absent && self.if_exists => true,
-            Of::All => found.all(|value| passes(value) != self.negated),
-            Of::Any => found.any(|value| passes(value) != self.negated),
-            Of::One => found.any(passes) != self.negated,
+            Quantifier::All => actual.all(|value| passes(value) != self.negated),
+            Quantifier::Any => actual.any(|value| passes(value) != self.negated),
+            Quantifier::One => actual.any(passes) != self.negated,
         }
     }
 }
 
 /// The test of an operator, and whether it is negated; `None` if there is no such operator.
-fn test(name: &str, values: &[String], variables: bool) -> Option<Result<(bool, Test), String>> {
+fn parse_predicate(
+    name: &str,
+    values: &[String],
+    variables: bool,
+) -> Option<Result<(bool, Predicate), String>> {
     let plain = Syntax::Plain { variables };
     let wild = Syntax::Wildcards { variables };
     let texts = |parse: fn(&str, Syntax) -> Result<Pattern, String>, syntax| {
         let patterns = values.iter().map(|text| parse(text, syntax));
-        patterns.collect::<Result<_, _>>().map(Test::Text)
+        patterns.collect::<Result<_, _>>().map(Predicate::Text)
     };
-    let truth = |text: &str| text.to_ascii_lowercase().parse().ok();
+    let parse_bool = |text: &str| text.to_ascii_lowercase().parse().ok();
     let compare = |name: &str| {
         Some(match name {
-            "Equals" | "NotEquals" => Compare::Equal,
-            "LessThan" => Compare::Less,
-            "LessThanEquals" => Compare::LessOrEqual,
-            "GreaterThan" => Compare::Greater,
-            "GreaterThanEquals" => Compare::GreaterOrEqual,
+            "Equals" | "NotEquals" => Comparison::Equal,
+            "LessThan" => Comparison::Less,
+            "LessThanEquals" => Comparison::LessOrEqual,
+            "GreaterThan" => Comparison::Greater,
+            "GreaterThanEquals" => Comparison::GreaterOrEqual,
             _ => return None,
         })
     };
-    let test = match name {
+    let predicate = match name {
         "StringEquals" | "StringNotEquals" => texts(Pattern::parse, plain),
-        "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => texts(Pattern::folded, plain),
+        "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => {
+            texts(Pattern::parse_ignoring_case, plain)
+        }
         "StringLike" | "StringNotLike" => texts(Pattern::parse, wild),
         "ArnEquals" | "ArnLike" | "ArnNotEquals" | "ArnNotLike" => {
-            let arns = values.iter().map(|text| arn(text, wild));
-            arns.collect::<Result<_, _>>().map(Test::Arn)
+            let arns = values.iter().map(|text| parse_arn(text, wild));
+            arns.collect::<Result<_, _>>().map(Predicate::Arn)
         }
-        "BinaryEquals" => read(values, |text| STANDARD.decode(text).ok()).map(Test::Bytes),
-        "Bool" => read(values, truth).map(Test::Truth),
-        "IpAddress" | "NotIpAddress" => read(values, Network::parse).map(Test::Network),
-        "Null" => read(values, truth).map(Test::Absent),
+        "BinaryEquals" => {
+            parse_values(values, |text| STANDARD.decode(text).ok()).map(Predicate::Bytes)
+        }
+        "Bool" => parse_values(values, parse_bool).map(Predicate::Bool),
+        "IpAddress" | "NotIpAddress" => {
+            parse_values(values, Network::parse).map(Predicate::Network)
+        }
+        "Null" => parse_values(values, parse_bool).map(Predicate::Null),
         _ => match (name.strip_prefix("Numeric"), name.strip_prefix("Date")) {
             (Some(name), _) => {
                 let compare = compare(name)?;
-                read(values, number).map(|bounds| Test::Number(compare, bounds))
+                parse_values(values, parse_number).map(|bounds| Predicate::Number(compare, bounds))
             }
             (_, Some(name)) => {
                 let compare = compare(name)?;
-                read(values, date).map(|bounds| Test::Date(compare, bounds))
+                parse_values(values, parse_timestamp).map(|bounds| Predicate::Date(compare, bounds))
             }
             _ => return None,
         },
     };
-    Some(test.map(|test| (name.contains("Not"), test)))
+    Some(predicate.map(|predicate| (name.contains("Not"), predicate)))
 }
 
-fn read<T>(values: &[String], read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
-    let one = |text: &String| read(text).ok_or_else(|| invalid(text));
-    values.iter().map(one).collect()
+fn parse_values<T>(values: &[String], parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
+    let parse_one = |text: &String| parse(text).ok_or_else(|| invalid(text));
+    values.iter().map(parse_one).collect()
 }
 
 fn invalid(value: &str) -> String {
     format!("Invalid value in a Condition: {value}")
 }
 
-fn number(text: &str) -> Option<f64> {
+fn parse_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
 /// The parts of a name. Variables have colons of their own.
-fn arn(text: &str, syntax: Syntax) -> Result<[Pattern; ARN_PARTS], String> {
+fn parse_arn(text: &str, syntax: Syntax) -> Result<[Pattern; ARN_PARTS], String> {
     let (mut parts, mut in_variable) = (vec![String::new()], false);
-    for (at, next) in text.char_indices() {
-        in_variable = (in_variable || text[at..].starts_with("${")) && next != '}';
+    for (offset, next) in text.char_indices() {
+        in_variable = (in_variable || text[offset..].starts_with("${")) && next != '}';
         if next == ':' && !in_variable && parts.len() < ARN_PARTS {
             parts.push(String::new());
         } else if let Some(part) = parts.last_mut() {
@@ -240,21 +257,21 @@ fn arn(text: &str, syntax: Syntax) -> Result<[Pattern; ARN_PARTS], String> {
     patterns.try_into().map_err(|_| invalid(text))
 }
 
-impl Test {
+impl Predicate {
     /// Returns how many values the policy names.
     fn value_count(&self) -> usize {
         match self {
             Self::Text(values) => values.len(),
             Self::Arn(values) => values.len(),
             Self::Bytes(values) => values.len(),
-            Self::Truth(values) | Self::Absent(values) => values.len(),
+            Self::Bool(values) | Self::Null(values) => values.len(),
             Self::Number(_, values) => values.len(),
             Self::Date(_, values) => values.len(),
             Self::Network(values) => values.len(),
         }
     }
 
-    fn passes(&self, value: &str, context: &Context) -> bool {
+    fn matches(&self, value: &str, context: &ConditionValues) -> bool {
         // Patterns charge for their own work. The other tests parse the value.
         let steps = match self {
             Self::Text(_) => 1,
@@ -270,25 +287,25 @@ impl Test {
             }
             Self::Arn(names) => {
                 let parts: Vec<&str> = value.splitn(ARN_PARTS, ':').collect();
-                let is = |name: &[Pattern; ARN_PARTS]| {
+                let matches_arn = |name: &[Pattern; ARN_PARTS]| {
                     let mut parts = name.iter().zip(&parts);
                     parts.all(|(pattern, part)| pattern.matches(part, context))
                 };
-                parts.len() == ARN_PARTS && names.iter().any(is)
+                parts.len() == ARN_PARTS && names.iter().any(matches_arn)
             }
-            Self::Bytes(wanted) => wanted.iter().any(|bytes| bytes == value.as_bytes()),
-            Self::Truth(wanted) => {
+            Self::Bytes(expected) => expected.iter().any(|bytes| bytes == value.as_bytes()),
+            Self::Bool(expected) => {
                 let value = value.to_ascii_lowercase().parse();
-                value.is_ok_and(|value| wanted.contains(&value))
+                value.is_ok_and(|value| expected.contains(&value))
             }
-            Self::Number(compare, bounds) => number(value)
+            Self::Number(compare, bounds) => parse_number(value)
                 .is_some_and(|value| bounds.iter().any(|bound| compare.holds(&value, bound))),
-            Self::Date(compare, bounds) => date(value)
+            Self::Date(compare, bounds) => parse_timestamp(value)
                 .is_some_and(|value| bounds.iter().any(|bound| compare.holds(&value, bound))),
             Self::Network(networks) => value
                 .parse()
-                .is_ok_and(|address| networks.iter().any(|network| network.has(address))),
-            Self::Absent(_) => false,
+                .is_ok_and(|address| networks.iter().any(|network| network.contains(address))),
+            Self::Null(_) => false,
         }
     }
 }
@@ -298,17 +315,19 @@ mod tests {
     use super::*;
 
     /// Holds a condition against the values of its key.
-    fn holds(operator: &str, wanted: &[&str], found: &[&str]) -> bool {
-        let wanted: Vec<String> = wanted.iter().map(|&text| text.to_owned()).collect();
-        let mut context = Context::default();
-        found.iter().for_each(|&value| context.set("s3:Key", value));
-        let condition = Condition::parse(operator, "S3:key", &wanted, true).unwrap();
-        condition.holds(&context)
+    fn holds(operator: &str, expected: &[&str], actual: &[&str]) -> bool {
+        let expected: Vec<String> = expected.iter().map(|&text| text.to_owned()).collect();
+        let mut context = ConditionValues::default();
+        actual
+            .iter()
+            .for_each(|&value| context.set("s3:Key", value));
+        let condition = Condition::parse(operator, "S3:key", &expected, true).unwrap();
+        condition.evaluate(&context)
     }
 
     #[test]
-    fn operators_do_what_the_user_guide_says() {
-        for (operator, wanted, yes, no) in [
+    fn operators_follow_iam_user_guide() {
+        for (operator, expected, yes, no) in [
             ("StringEquals", "aB", "aB", "ab"),
             ("StringEquals", "a*", "a*", "ab"),
             ("StringNotEquals", "a", "b", "a"),
@@ -356,28 +375,28 @@ mod tests {
             ("NotIpAddress", "203.0.113.7", "203.0.113.9", "203.0.113.7"),
         ] {
             assert!(
-                holds(operator, &[wanted], &[yes]),
-                "{operator} {wanted} {yes}"
+                holds(operator, &[expected], &[yes]),
+                "{operator} {expected} {yes}"
             );
             assert!(
-                !holds(operator, &[wanted], &[no]),
-                "{operator} {wanted} {no}"
+                !holds(operator, &[expected], &[no]),
+                "{operator} {expected} {no}"
             );
             let is_negated = operator.contains("Not");
             assert_eq!(
-                holds(operator, &[wanted], &[]),
+                holds(operator, &[expected], &[]),
                 is_negated,
                 "{operator}, no value"
             );
             let if_exists = format!("{operator}IfExists");
-            assert!(holds(&if_exists, &[wanted], &[]) && !holds(&if_exists, &[wanted], &[no]));
+            assert!(holds(&if_exists, &[expected], &[]) && !holds(&if_exists, &[expected], &[no]));
         }
         assert!(holds("Null", &["true"], &[]) && !holds("Null", &["true"], &["a"]));
         assert!(holds("Null", &["false"], &["a"]) && !holds("Null", &["false"], &[]));
     }
 
     #[test]
-    fn several_values_count_as_the_operator_says() {
+    fn set_operators_handle_multivalued_keys() {
         let two = ["a", "b"];
         assert!(holds("StringEquals", &two, &["b"]) && !holds("StringNotEquals", &two, &["b"]));
         assert!(holds("ForAllValues:StringEquals", &two, &["a", "b"]));
@@ -391,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_condition_is_told() {
+    fn rejects_invalid_conditions() {
         for (operator, value) in [
             ("StringIs", "a"),
             ("NumericNotLessThan", "1"),
@@ -407,8 +426,8 @@ mod tests {
             ("ArnLike", "arn:aws:s3"),
             ("NumericLessThan", "NaN"),
         ] {
-            let read = Condition::parse(operator, "aws:x", &[value.to_owned()], true);
-            assert!(read.is_err(), "{operator} {value}");
+            let result = Condition::parse(operator, "aws:x", &[value.to_owned()], true);
+            assert!(result.is_err(), "{operator} {value}");
         }
         assert!(Condition::parse("StringEquals", "aws:x", &[], true).is_err());
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use super::budget::Budget;
 
 /// Room for what most requests have. Every request of a user makes a context, and few policies look into it.
-const USUAL_LEN: usize = 512;
-const USUAL_COUNT: usize = 16;
+const INITIAL_TEXT_CAPACITY: usize = 512;
+const INITIAL_PAIR_CAPACITY: usize = 16;
 /// The longest referrer that browsers send.
 const VALUE_LEN_MAX: usize = 4096;
 
 /// Values by their keys, as `aws:SourceIp`. Upper and lower case of a key are the same.
 #[derive(Debug, Clone, Default)]
-pub struct Context {
+pub struct ConditionValues {
     /// Each key, and its value behind it.
     text: String,
     /// Where the key begins, where the value does, and where that ends.
@@ -21,7 +21,7 @@ pub struct Context {
     budget: Option<Arc<Budget>>,
 }
 
-impl Context {
+impl ConditionValues {
     /// Gives this context and its clones the work budget of one request.
     ///
     /// A decision that exceeds the budget is a Deny.
@@ -52,8 +52,8 @@ impl Context {
     /// Adds a value to a key.
     pub fn set(&mut self, key: &str, value: impl AsRef<str>) {
         if self.is_empty() {
-            self.text.reserve(USUAL_LEN);
-            self.pairs.reserve(USUAL_COUNT);
+            self.text.reserve(INITIAL_TEXT_CAPACITY);
+            self.pairs.reserve(INITIAL_PAIR_CAPACITY);
         }
         let start = self.text.len();
         self.text.extend([key, value.as_ref()]);
@@ -80,29 +80,33 @@ impl Context {
     }
 
     /// Adds all values that another one has.
-    pub fn extend(&mut self, others: &Self) {
+    pub fn extend(&mut self, other: &Self) {
         let shift = self.text.len();
-        self.text.push_str(&others.text);
-        self.pairs
-            .extend(others.pairs.iter().map(|pair| pair.map(|at| at + shift)));
+        self.text.push_str(&other.text);
+        self.pairs.extend(
+            other
+                .pairs
+                .iter()
+                .map(|pair| pair.map(|offset| offset + shift)),
+        );
     }
 
     /// All values of a key.
-    pub(super) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn get_all(&self, key: &str) -> impl Iterator<Item = &str> {
         let pairs = self.spend(1 + self.pairs.len() / 4).map(|()| &self.pairs);
         pairs
             .into_iter()
             .flatten()
             .filter_map(move |&[start, middle, end]| {
-                let is_it = middle - start == key.len()
+                let is_match = middle - start == key.len()
                     && self.text.get(start..middle)?.eq_ignore_ascii_case(key);
-                is_it.then(|| self.text.get(middle..end))?
+                is_match.then(|| self.text.get(middle..end))?
             })
     }
 
     /// The value of a key that has one.
-    pub(super) fn one(&self, key: &str) -> Option<&str> {
-        let mut all = self.all(key);
+    pub(super) fn get_single(&self, key: &str) -> Option<&str> {
+        let mut all = self.get_all(key);
         all.next().filter(|_| all.next().is_none())
     }
 }

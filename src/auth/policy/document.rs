@@ -14,7 +14,7 @@ pub(super) struct Document {
     // MinIO exports it in capitals.
     #[serde(rename = "Id", alias = "ID")]
     _id: Option<String>,
-    pub(super) statement: Many<Statement>,
+    pub(super) statement: OneOrMany<Statement>,
 }
 
 /// One statement.
@@ -26,22 +26,22 @@ pub(super) struct Statement {
     pub(super) effect: String,
     pub(super) principal: Option<Principal>,
     pub(super) not_principal: Option<Principal>,
-    pub(super) action: Option<Many<String>>,
-    pub(super) not_action: Option<Many<String>>,
-    pub(super) resource: Option<Many<String>>,
-    pub(super) not_resource: Option<Many<String>>,
+    pub(super) action: Option<OneOrMany<String>>,
+    pub(super) not_action: Option<OneOrMany<String>>,
+    pub(super) resource: Option<OneOrMany<String>>,
+    pub(super) not_resource: Option<OneOrMany<String>>,
     #[serde(default)]
-    pub(super) condition: Pairs<Pairs<Many<Scalar>>>,
+    pub(super) condition: Pairs<Pairs<OneOrMany<Scalar>>>,
 }
 
 /// `"*"`, or principals by their kind.
 pub(super) enum Principal {
     Anyone,
-    Kinds(Pairs<Many<String>>),
+    Kinds(Pairs<OneOrMany<String>>),
 }
 
 /// One, or a list.
-pub(super) struct Many<T>(pub(super) Vec<T>);
+pub(super) struct OneOrMany<T>(pub(super) Vec<T>);
 
 /// An object of JSON, in which no name is twice.
 pub(super) struct Pairs<T>(pub(super) Vec<(String, T)>);
@@ -55,47 +55,47 @@ impl<T> Default for Pairs<T> {
     }
 }
 
-struct Reading<T>(PhantomData<T>);
+struct JsonVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Reading<Many<T>> {
-    type Value = Many<T>;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for JsonVisitor<OneOrMany<T>> {
+    type Value = OneOrMany<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value or a list")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-        T::deserialize(value::StrDeserializer::new(text)).map(|one| Many(vec![one]))
+        T::deserialize(value::StrDeserializer::new(text)).map(|item| OneOrMany(vec![item]))
     }
 
-    fn visit_bool<E: Error>(self, truth: bool) -> Result<Self::Value, E> {
-        T::deserialize(value::BoolDeserializer::new(truth)).map(|one| Many(vec![one]))
+    fn visit_bool<E: Error>(self, flag: bool) -> Result<Self::Value, E> {
+        T::deserialize(value::BoolDeserializer::new(flag)).map(|item| OneOrMany(vec![item]))
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
-        T::deserialize(value::U64Deserializer::new(number)).map(|one| Many(vec![one]))
+        T::deserialize(value::U64Deserializer::new(number)).map(|item| OneOrMany(vec![item]))
     }
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<Self::Value, M::Error> {
-        T::deserialize(value::MapAccessDeserializer::new(map)).map(|one| Many(vec![one]))
+        T::deserialize(value::MapAccessDeserializer::new(map)).map(|item| OneOrMany(vec![item]))
     }
 
     fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
-        let mut all = Vec::new();
-        while let Some(one) = list.next_element()? {
-            all.push(one);
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element()? {
+            items.push(item);
         }
-        Ok(Many(all))
+        Ok(OneOrMany(items))
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Many<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reading::<Self>(PhantomData))
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for OneOrMany<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor::<Self>(PhantomData))
     }
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Reading<Pairs<T>> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for JsonVisitor<Pairs<T>> {
     type Value = Pairs<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -105,7 +105,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Reading<Pairs<T>> {
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
         let mut pairs: Vec<(String, T)> = Vec::new();
         while let Some((name, value)) = map.next_entry::<String, T>()? {
-            if pairs.iter().any(|(known, _)| *known == name) {
+            if pairs.iter().any(|(existing, _)| *existing == name) {
                 return Err(M::Error::custom(format!("duplicate field `{name}`")));
             }
             pairs.push((name, value));
@@ -115,12 +115,12 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Reading<Pairs<T>> {
 }
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Pairs<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_map(Reading::<Self>(PhantomData))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(JsonVisitor::<Self>(PhantomData))
     }
 }
 
-impl Visitor<'_> for Reading<Scalar> {
+impl Visitor<'_> for JsonVisitor<Scalar> {
     type Value = Scalar;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -131,8 +131,8 @@ impl Visitor<'_> for Reading<Scalar> {
         Ok(Scalar(text.to_owned()))
     }
 
-    fn visit_bool<E: Error>(self, truth: bool) -> Result<Self::Value, E> {
-        Ok(Scalar(truth.to_string()))
+    fn visit_bool<E: Error>(self, flag: bool) -> Result<Self::Value, E> {
+        Ok(Scalar(flag.to_string()))
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
@@ -141,12 +141,12 @@ impl Visitor<'_> for Reading<Scalar> {
 }
 
 impl<'de> Deserialize<'de> for Scalar {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reading::<Self>(PhantomData))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor::<Self>(PhantomData))
     }
 }
 
-impl<'de> Visitor<'de> for Reading<Principal> {
+impl<'de> Visitor<'de> for JsonVisitor<Principal> {
     type Value = Principal;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,7 +167,7 @@ impl<'de> Visitor<'de> for Reading<Principal> {
 }
 
 impl<'de> Deserialize<'de> for Principal {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reading::<Self>(PhantomData))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor::<Self>(PhantomData))
     }
 }

@@ -4,108 +4,108 @@ use std::iter::successors;
 
 use super::Effect;
 use super::statement::Statement;
-use crate::action::Actions;
+use crate::action::ActionSet;
 
 /// The statements of a policy by the beginnings of the names that they mean.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Index {
-    places: Vec<Place>,
+    nodes: Vec<PrefixNode>,
     /// The first half of the lead of each: among many policies few are in a cache of the processor, and these are few lines.
-    heads: Vec<u64>,
+    short_keys: Vec<u64>,
     /// What all beginnings but the empty one begin with.
-    shared: Vec<u8>,
+    common_prefix: Vec<u8>,
 }
 
 /// Statements about names that begin alike.
 #[derive(Debug, Clone, PartialEq)]
-struct Place {
-    begin: String,
+struct PrefixNode {
+    prefix: String,
     /// Its first bytes behind what all share, by which a search passes most places without a look into other memory.
-    lead: u128,
+    sort_key: u128,
     /// The longest other beginning that this one has.
-    within: Option<usize>,
+    parent: Option<usize>,
     statements: Vec<Entry>,
 }
 
 /// A statement by its number, with what tells most of them apart before they are looked at.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Entry {
-    pub(super) actions: Actions,
+    pub(super) actions: ActionSet,
     pub(super) effect: Effect,
-    pub(super) at: usize,
+    pub(super) position: usize,
     /// Whether it speaks of every name with this beginning, whoever asks and however: then it need not be looked at.
-    pub(super) is_sure: bool,
+    pub(super) always_applies: bool,
 }
 
 /// Texts whose leads differ are in the order of these.
-fn lead(text: &[u8]) -> u128 {
-    if let Some(lead) = text.first_chunk() {
-        return u128::from_be_bytes(*lead);
+fn sort_key(text: &[u8]) -> u128 {
+    if let Some(key) = text.first_chunk() {
+        return u128::from_be_bytes(*key);
     }
     let mut bytes = text.iter().copied();
     u128::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
 }
 
 /// The same of heads.
-fn head(lead: u128) -> u64 {
-    u64::try_from(lead >> 64).unwrap_or(u64::MAX)
+fn short_key(key: u128) -> u64 {
+    u64::try_from(key >> 64).unwrap_or(u64::MAX)
 }
 
 impl Index {
     pub(super) fn new(statements: &[Statement]) -> Self {
         let all = statements.iter().enumerate();
-        let begins = all.flat_map(|(at, statement)| {
-            let begins = statement.begins().into_iter();
-            begins.map(move |begin| (begin, at))
+        let prefixes = all.flat_map(|(position, statement)| {
+            let prefixes = statement.resource_prefixes().into_iter();
+            prefixes.map(move |prefix| (prefix, position))
         });
-        let mut begins: Vec<(&str, usize)> = begins.collect();
-        begins.sort_unstable();
-        begins.dedup();
-        let mut named = begins
+        let mut prefixes: Vec<(&str, usize)> = prefixes.collect();
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        let mut non_empty = prefixes
             .iter()
-            .map(|(begin, _)| *begin)
-            .filter(|begin| !begin.is_empty());
-        let first = named.next().unwrap_or_default();
+            .map(|(prefix, _)| *prefix)
+            .filter(|prefix| !prefix.is_empty());
+        let first = non_empty.next().unwrap_or_default();
         let pairs = first
             .bytes()
-            .zip(named.next_back().unwrap_or(first).bytes());
+            .zip(non_empty.next_back().unwrap_or(first).bytes());
         let mut index = Self {
-            places: Vec::new(),
-            heads: Vec::new(),
-            shared: pairs
+            nodes: Vec::new(),
+            short_keys: Vec::new(),
+            common_prefix: pairs
                 .map_while(|(one, other)| (one == other).then_some(one))
                 .collect(),
         };
-        for (begin, at) in begins {
-            let Some(statement) = statements.get(at) else {
+        for (prefix, position) in prefixes {
+            let Some(statement) = statements.get(position) else {
                 continue;
             };
             let entry = Entry {
                 actions: statement.actions,
                 effect: statement.effect,
-                at,
-                is_sure: statement.is_sure_of(begin),
+                position,
+                always_applies: statement.always_applies_to(prefix),
             };
-            match index.places.last_mut().filter(|last| last.begin == begin) {
+            match index.nodes.last_mut().filter(|last| last.prefix == prefix) {
                 Some(last) => last.statements.push(entry),
                 None => {
-                    let last = index.places.len().checked_sub(1);
-                    let within = index
-                        .chain(last)
-                        .find(|(_, place)| begin.starts_with(&place.begin));
-                    let place = Place {
-                        begin: begin.to_owned(),
-                        lead: lead(
-                            begin
+                    let last = index.nodes.len().checked_sub(1);
+                    let parent = index
+                        .ancestors(last)
+                        .find(|(_, node)| prefix.starts_with(&node.prefix));
+                    let node = PrefixNode {
+                        prefix: prefix.to_owned(),
+                        sort_key: sort_key(
+                            prefix
                                 .as_bytes()
-                                .get(index.shared.len()..)
+                                .get(index.common_prefix.len()..)
                                 .unwrap_or_default(),
                         ),
-                        within: within.map(|(at, _)| at),
+                        parent: parent.map(|(position, _)| position),
                         statements: vec![entry],
                     };
-                    index.heads.push(head(place.lead));
-                    index.places.push(place);
+                    index.short_keys.push(short_key(node.sort_key));
+                    index.nodes.push(node);
                 }
             }
         }
@@ -113,32 +113,36 @@ impl Index {
     }
 
     /// A place and all that it is within.
-    fn chain(&self, from: Option<usize>) -> impl Iterator<Item = (usize, &Place)> {
-        let place = |at: usize| Some((at, self.places.get(at)?));
-        successors(from.and_then(place), move |(_, inner)| {
-            inner.within.and_then(place)
+    fn ancestors(&self, from: Option<usize>) -> impl Iterator<Item = (usize, &PrefixNode)> {
+        let node = |position: usize| Some((position, self.nodes.get(position)?));
+        successors(from.and_then(node), move |(_, inner)| {
+            inner.parent.and_then(node)
         })
     }
 
     /// The statements that may speak of a name. Beginnings are sorted: whichever the name has, the last one before it
     /// has them too, or is one.
-    pub(super) fn about(&self, name: &str) -> impl Iterator<Item = Entry> {
-        let after = match name.as_bytes().strip_prefix(self.shared.as_slice()) {
+    pub(super) fn candidates(&self, arn: &str) -> impl Iterator<Item = Entry> {
+        let after = match arn.as_bytes().strip_prefix(self.common_prefix.as_slice()) {
             Some(rest) => {
-                let sought = (lead(rest), name);
-                let from = self.heads.partition_point(|it| *it < head(sought.0));
-                let to = self.heads.partition_point(|it| *it <= head(sought.0));
-                let alike = self.places.get(from..to).unwrap_or_default();
-                from + alike.partition_point(|place| (place.lead, place.begin.as_str()) <= sought)
+                let target = (sort_key(rest), arn);
+                let from = self
+                    .short_keys
+                    .partition_point(|key| *key < short_key(target.0));
+                let to = self
+                    .short_keys
+                    .partition_point(|key| *key <= short_key(target.0));
+                let ties = self.nodes.get(from..to).unwrap_or_default();
+                from + ties.partition_point(|node| (node.sort_key, node.prefix.as_str()) <= target)
             }
             None => usize::from(
-                self.places
+                self.nodes
                     .first()
-                    .is_some_and(|first| first.begin.is_empty()),
+                    .is_some_and(|first| first.prefix.is_empty()),
             ),
         };
-        let places = self.chain(after.checked_sub(1));
-        let places = places.filter(move |(_, place)| name.starts_with(&place.begin));
-        places.flat_map(|(_, place)| place.statements.iter().copied())
+        let nodes = self.ancestors(after.checked_sub(1));
+        let nodes = nodes.filter(move |(_, node)| arn.starts_with(&node.prefix));
+        nodes.flat_map(|(_, node)| node.statements.iter().copied())
     }
 }

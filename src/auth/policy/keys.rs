@@ -57,7 +57,7 @@ const HEADERS: [&str; 14] = [
 ];
 
 /// What an OpenID provider may say of a guest that policies ask for, behind `jwt:`.
-pub const CLAIMS: [&str; 22] = [
+pub const JWT_CLAIMS: [&str; 22] = [
     "address",
     "aud",
     "birthdate",
@@ -94,7 +94,7 @@ pub(super) fn is_variable(key: &str) -> bool {
         let name = key.strip_prefix(prefix);
         name.is_some_and(|name| names.contains(&name))
     };
-    KEYS.contains(&key) || known("s3:", &HEADERS) || known("jwt:", &CLAIMS)
+    KEYS.contains(&key) || known("s3:", &HEADERS) || known("jwt:", &JWT_CLAIMS)
 }
 
 /// Returns whether a key in lower case is the value of a tag.
@@ -114,7 +114,7 @@ pub(super) fn is_known(key: &str) -> bool {
 }
 
 /// Whether requests for an action can have a key that is known.
-pub(super) fn is_of(key: &str, action: Action) -> bool {
+pub(super) fn applies_to(key: &str, action: Action) -> bool {
     match key {
         "s3:delimiter" | "s3:max-keys" | "s3:prefix" => matches!(
             action,

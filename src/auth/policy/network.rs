@@ -21,21 +21,21 @@ impl Network {
         let host = bits.checked_sub(len.unwrap_or(bits))?;
         let mask = u128::MAX.checked_shl(host).unwrap_or(0);
         Some(Self {
-            address: number(address) & mask,
+            address: to_ipv6_bits(address) & mask,
             mask,
         })
     }
 
     /// Whether an address is in it. One of version 4 is in no network that is wider than all of version 4.
-    pub fn has(&self, address: IpAddr) -> bool {
+    pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_wide = self.mask.leading_ones() < 96;
-        number(address) & self.mask == self.address && !(is_wide && address.is_ipv4())
+        to_ipv6_bits(address) & self.mask == self.address && !(is_wide && address.is_ipv4())
     }
 }
 
 /// Version 4 as it is within version 6.
-fn number(address: IpAddr) -> u128 {
+fn to_ipv6_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
         IpAddr::V6(address) => address.to_bits(),
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_in_the_networks_that_share_its_first_bits() {
+    fn contains_addresses_with_matching_prefix() {
         for (network, inside, outside) in [
             ("203.0.113.0/24", "203.0.113.9", "203.0.114.9"),
             ("203.0.113.9/24", "::ffff:203.0.113.0", "::1"),
@@ -56,13 +56,13 @@ mod tests {
             ("::/0", "2001:db8::1", "1.2.3.4"),
             ("2001:db8::/32", "2001:db8:1::1", "2001:db9::1"),
         ] {
-            let has = |address: &str| {
+            let contains = |address: &str| {
                 let network = Network::parse(network).unwrap();
-                network.has(address.parse().unwrap())
+                network.contains(address.parse().unwrap())
             };
-            assert!(has(inside) && !has(outside), "{network}");
+            assert!(contains(inside) && !contains(outside), "{network}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "1.2.3",
             "1.2.3.4/33",
@@ -71,7 +71,7 @@ mod tests {
             "a/8",
             "/8",
         ] {
-            assert_eq!(Network::parse(wrong), None, "{wrong}");
+            assert_eq!(Network::parse(invalid), None, "{invalid}");
         }
     }
 }

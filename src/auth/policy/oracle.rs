@@ -2,7 +2,7 @@
 //!
 //! `SARSEN_POLICY_CASES` says how many, and `SARSEN_POLICY_FROM` where they begin; `scripts/soak policies` asks for more.
 
-mod chance;
+mod generator;
 mod naive;
 
 use std::env::var;
@@ -11,59 +11,63 @@ use std::sync::Arc;
 use serde_json::Value;
 use types::{BucketName, ObjectKey};
 
-use self::chance::Chance;
-use self::naive::{Asked, Who, may};
-use super::{Context, Policy};
+use self::generator::Rng;
+use self::naive::{TestCaller, TestRequest, is_authorized};
+use super::{ConditionValues, Policy};
 use crate::action::Action;
 use crate::key::AccessKey;
-use crate::permit::{Identity, Owner, Resource, Say, authorize};
+use crate::permit::{Identity, Owner, PolicySet, Resource, authorize};
 use crate::sigv4::{PayloadHash, Verified};
 
 /// Questions that are put to the same policies.
-const QUESTIONS: u64 = 50;
+const REQUESTS_PER_POLICY_SET: u64 = 50;
 /// So many cases take a second or two.
 const CASES: u64 = 50_000;
 
-fn setting(name: &str, default: u64) -> u64 {
+fn env_or(name: &str, default: u64) -> u64 {
     var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 /// Policies as they are written, and as they decide.
 #[derive(Debug)]
-struct Written {
+struct PolicyDocuments {
     user: Vec<Value>,
     bucket: Option<Value>,
-    key: Option<Value>,
+    inline: Option<Value>,
 }
 
-fn read(written: &Written, bucket: &BucketName) -> Option<Say> {
-    let of_identity = |policy: &Value| Policy::of_identity(&policy.to_string()).ok().map(Arc::new);
-    let of_bucket = |policy: &Value| Policy::of_bucket(&policy.to_string(), bucket).ok();
-    Some(Say {
-        user: written
+fn parse(documents: &PolicyDocuments, bucket: &BucketName) -> Option<PolicySet> {
+    let parse_identity = |policy: &Value| {
+        Policy::parse_for_identity(&policy.to_string())
+            .ok()
+            .map(Arc::new)
+    };
+    let parse_bucket = |policy: &Value| Policy::parse_for_bucket(&policy.to_string(), bucket).ok();
+    Some(PolicySet {
+        user: documents
             .user
             .iter()
-            .map(of_identity)
+            .map(parse_identity)
             .collect::<Option<_>>()?,
-        bucket: match &written.bucket {
-            Some(policy) => Some(Arc::new(of_bucket(policy)?)),
+        bucket: match &documents.bucket {
+            Some(policy) => Some(Arc::new(parse_bucket(policy)?)),
             None => None,
         },
-        key: match &written.key {
-            Some(policy) => Some(of_identity(policy)?),
+        inline: match &documents.inline {
+            Some(policy) => Some(parse_identity(policy)?),
             None => None,
         },
     })
 }
 
-fn identity(who: Who) -> Identity {
-    let owner = match who {
-        Who::Nobody => return Identity::Anonymous,
-        Who::Root => Owner::Root,
-        Who::User(name) => Owner::User(name.to_owned()),
+fn identity(caller: TestCaller) -> Identity {
+    let owner = match caller {
+        TestCaller::Anonymous => return Identity::Anonymous,
+        TestCaller::Root => Owner::Root,
+        TestCaller::User(name) => Owner::User(name.to_owned()),
     };
     let verified = Verified::unchunked(AccessKey::parse("key").unwrap(), PayloadHash::Unsigned);
-    Identity::of(&verified, owner, None)
+    Identity::from_verified(&verified, owner, None)
 }
 
 fn resource(name: &str) -> Resource {
@@ -76,54 +80,67 @@ fn resource(name: &str) -> Resource {
 }
 
 #[test]
-fn decisions_are_those_of_a_naive_reading() {
-    let (from, cases) = (
-        setting("SARSEN_POLICY_FROM", 1),
-        setting("SARSEN_POLICY_CASES", CASES),
+fn decisions_match_reference_implementation() {
+    let (first_seed, cases) = (
+        env_or("SARSEN_POLICY_FROM", 1),
+        env_or("SARSEN_POLICY_CASES", CASES),
     );
     let bucket = BucketName::parse("abc").unwrap();
-    let (mut asked, mut allowed, mut refused, mut seed) = (0, 0, 0, from);
-    while asked < cases {
+    let (mut evaluated, mut allowed, mut rejected, mut seed) = (0, 0, 0, first_seed);
+    while evaluated < cases {
         seed += 1;
-        let mut chance = Chance::new(seed);
-        let written = chance.policies();
-        let Some(say) = read(&written, &bucket) else {
-            refused += 1;
+        let mut rng = Rng::new(seed);
+        let documents = rng.policies();
+        let Some(policy_set) = parse(&documents, &bucket) else {
+            rejected += 1;
             continue;
         };
-        let of_owner = Say {
-            user: Arc::clone(&say.user),
-            bucket: say.bucket.clone(),
-            key: None,
+        let owner_only = PolicySet {
+            user: Arc::clone(&policy_set.user),
+            bucket: policy_set.bucket.clone(),
+            inline: None,
         };
-        for _ in 0..QUESTIONS {
-            let question: Asked = chance.question();
-            let mut context = Context::default();
-            for (key, values) in &question.facts {
+        for _ in 0..REQUESTS_PER_POLICY_SET {
+            let request: TestRequest = rng.request();
+            let mut context = ConditionValues::default();
+            for (key, values) in &request.values {
                 values.iter().for_each(|value| context.set(key, *value));
             }
             let mut actions = Action::ALL.iter();
-            let action = actions.find(|action| action.as_str() == question.action);
-            let (who, what) = (identity(question.who), resource(question.resource));
-            let decide =
-                |say: &Say| authorize(&who, *action.unwrap(), what.clone(), say, &context).is_ok();
-            let decided = decide(&say);
-            let told = || format!("seed {seed}: {question:?}\n{written:?}");
-            assert_eq!(decided, may(&written, &question), "{}", told());
-            assert!(
-                !decided || decide(&of_owner),
-                "more than its owner: {}",
-                told()
+            let action = actions.find(|action| action.as_str() == request.action);
+            let (caller, target) = (identity(request.caller), resource(request.resource));
+            let decide = |policy_set: &PolicySet| {
+                authorize(
+                    &caller,
+                    *action.unwrap(),
+                    target.clone(),
+                    policy_set,
+                    &context,
+                )
+                .is_ok()
+            };
+            let is_allowed = decide(&policy_set);
+            let describe = || format!("seed {seed}: {request:?}\n{documents:?}");
+            assert_eq!(
+                is_allowed,
+                is_authorized(&documents, &request),
+                "{}",
+                describe()
             );
-            asked += 1;
-            allowed += u64::from(decided);
+            assert!(
+                !is_allowed || decide(&owner_only),
+                "more than its owner: {}",
+                describe()
+            );
+            evaluated += 1;
+            allowed += u64::from(is_allowed);
         }
     }
-    let sets = seed - from;
-    assert!(refused * 2 < sets, "{refused} of {sets} are no policies");
-    let share = allowed * 100 / asked;
+    let sets = seed - first_seed;
+    assert!(rejected * 2 < sets, "{rejected} of {sets} are no policies");
+    let percent = allowed * 100 / evaluated;
     assert!(
-        (10..90).contains(&share),
-        "{share} % are allowed, which says little"
+        (10..90).contains(&percent),
+        "{percent} % are allowed, which says little"
     );
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::context::Context;
+use super::context::ConditionValues;
 use super::keys;
 
 /// Bytes that one step of the work budget pays for, when comparing and when searching.
@@ -31,7 +31,7 @@ pub(super) enum Syntax {
 pub(super) struct Pattern {
     pieces: Vec<Piece>,
     /// Whether upper and lower case are the same.
-    fold: bool,
+    ignore_case: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,9 +49,9 @@ enum Piece {
 }
 
 /// Whether a text is like a pattern, in which `*` stands for any characters and `?` for one.
-pub fn is_like(pattern: &str, text: &str) -> bool {
+pub fn wildcard_match(pattern: &str, text: &str) -> bool {
     let pattern = Pattern::parse(pattern, Syntax::Wildcards { variables: false });
-    pattern.is_ok_and(|pattern| pattern.matches(text, &Context::default()))
+    pattern.is_ok_and(|pattern| pattern.matches(text, &ConditionValues::default()))
 }
 
 impl Pattern {
@@ -67,7 +67,7 @@ impl Pattern {
                 let (inside, after) = after
                     .split_once('}')
                     .ok_or_else(|| format!("a variable without its end in {text}"))?;
-                pieces.push(variable(inside)?);
+                pieces.push(parse_variable(inside)?);
                 rest = after;
                 continue;
             }
@@ -75,56 +75,61 @@ impl Pattern {
             match next {
                 '*' if wildcards => pieces.push(Piece::Any),
                 '?' if wildcards => pieces.push(Piece::One),
-                _ => push(&mut pieces, next),
+                _ => push_char(&mut pieces, next),
             }
         }
         pieces.shrink_to_fit();
-        let fold = false;
-        Ok(Self { pieces, fold })
+        let ignore_case = false;
+        Ok(Self {
+            pieces,
+            ignore_case,
+        })
     }
 
     /// Reads a text for which upper and lower case are the same.
-    pub(super) fn folded(text: &str, syntax: Syntax) -> Result<Self, String> {
+    pub(super) fn parse_ignoring_case(text: &str, syntax: Syntax) -> Result<Self, String> {
         let pattern = Self::parse(&text.to_lowercase(), syntax)?;
         Ok(Self {
-            fold: true,
+            ignore_case: true,
             ..pattern
         })
     }
 
     /// The text as its case counts.
-    fn cased<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        match self.fold {
+    fn fold_case<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        match self.ignore_case {
             true => text.to_lowercase().into(),
             false => text.into(),
         }
     }
 
     /// What every text that matches begins with.
-    pub(super) fn begin(&self) -> &str {
+    pub(super) fn literal_prefix(&self) -> &str {
         match self.pieces.first() {
-            Some(Piece::Text(text)) if !self.fold => text,
+            Some(Piece::Text(text)) if !self.ignore_case => text,
             _ => "",
         }
     }
 
     /// Whether it is this text and `*`.
-    pub(super) fn is_all_behind(&self, begin: &str) -> bool {
-        matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == begin)
+    pub(super) fn is_prefix_wildcard(&self, prefix: &str) -> bool {
+        matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == prefix)
     }
 
     /// Whether all of a text matches. Variables without a value, or with several, match nothing.
-    pub(super) fn matches(&self, text: &str, context: &Context) -> bool {
-        let folding = if self.fold { text.len() } else { 0 };
+    pub(super) fn matches(&self, text: &str, context: &ConditionValues) -> bool {
+        let folding = if self.ignore_case { text.len() } else { 0 };
         context.spend(1 + self.pieces.len() + folding).is_some()
-            && self.match_segments(&self.cased(text), context).is_some()
+            && self
+                .match_segments(&self.fold_case(text), context)
+                .is_some()
     }
 
     /// Matches the segments between `*`: the first and last at the ends of the text, and the
     /// others at their leftmost positions.
     ///
     /// Takes linear time unless an inner segment mixes text with `?` or variables.
-    fn match_segments(&self, text: &str, context: &Context) -> Option<()> {
+    fn match_segments(&self, text: &str, context: &ConditionValues) -> Option<()> {
         let mut segments = self.pieces.split(|piece| matches!(piece, Piece::Any));
         let mut rest = self.strip_segment(segments.next()?, text, context)?;
         let Some(last) = segments.next_back() else {
@@ -148,7 +153,7 @@ impl Pattern {
         &self,
         segment: &[Piece],
         text: &'t str,
-        context: &Context,
+        context: &ConditionValues,
     ) -> Option<&'t str> {
         segment.iter().try_fold(text, |rest, piece| match piece {
             Piece::One => context.spend(1).and_then(|()| without_first(rest)),
@@ -161,7 +166,7 @@ impl Pattern {
         &self,
         segment: &[Piece],
         text: &'t str,
-        context: &Context,
+        context: &ConditionValues,
     ) -> Option<&'t str> {
         // `*?` matches the same texts as `?*`.
         let leading = segment.iter().take_while(|piece| **piece == Piece::One);
@@ -184,12 +189,15 @@ impl Pattern {
     }
 
     /// Returns the text that a piece stands for, and charges for one comparison with it.
-    fn literal<'a>(&self, piece: &'a Piece, context: &'a Context) -> Option<Cow<'a, str>> {
+    fn literal<'a>(&self, piece: &'a Piece, context: &'a ConditionValues) -> Option<Cow<'a, str>> {
         let (text, folding) = match piece {
             Piece::Text(text) => (Cow::Borrowed(text.as_str()), 0),
             Piece::Variable { name, default } => {
-                let value = context.one(name).or(default.as_deref())?;
-                (self.cased(value), if self.fold { value.len() } else { 0 })
+                let value = context.get_single(name).or(default.as_deref())?;
+                (
+                    self.fold_case(value),
+                    if self.ignore_case { value.len() } else { 0 },
+                )
             }
             Piece::Any | Piece::One => return None,
         };
@@ -212,7 +220,7 @@ impl Pattern {
     }
 
     /// Whether some text that begins so may match.
-    pub(super) fn may_begin(&self, mut text: &str) -> bool {
+    pub(super) fn can_start_with(&self, mut text: &str) -> bool {
         for piece in &self.pieces {
             let left = match piece {
                 Piece::Text(piece) if piece.starts_with(text) => return true,
@@ -237,14 +245,14 @@ fn without_last(text: &str) -> Option<&str> {
     chars.next_back().map(|_| chars.as_str())
 }
 
-fn push(pieces: &mut Vec<Piece>, next: char) {
+fn push_char(pieces: &mut Vec<Piece>, next: char) {
     match pieces.last_mut() {
         Some(Piece::Text(text)) => text.push(next),
         _ => pieces.push(Piece::Text(next.into())),
     }
 }
 
-fn variable(inside: &str) -> Result<Piece, String> {
+fn parse_variable(inside: &str) -> Result<Piece, String> {
     // The ways to write what is special itself.
     if let "*" | "?" | "$" = inside {
         return Ok(Piece::Text(inside.to_owned()));
@@ -293,9 +301,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wildcards_match_by_their_definition(pattern in "[abä*?]{0,8}", text in "[abä]{0,10}") {
+        fn wildcards_agree_with_reference(pattern in "[abä*?]{0,8}", text in "[abä]{0,10}") {
             let chars = |text: &str| text.chars().collect::<Vec<char>>();
-            let found = Pattern::parse(&pattern, WILD).unwrap().matches(&text, &Context::default());
+            let found = Pattern::parse(&pattern, WILD).unwrap().matches(&text, &ConditionValues::default());
             prop_assert_eq!(found, naive(&chars(&pattern), &chars(&text)));
         }
     }
@@ -313,20 +321,20 @@ mod tests {
     }
 
     #[test]
-    fn all_short_patterns_match_by_their_definition() {
+    fn all_short_patterns_agree_with_reference() {
         let texts = all_texts(&['a', 'ä'], 5);
         for pattern in all_texts(&['a', 'ä', '*', '?'], 6) {
             let parsed = Pattern::parse(&String::from_iter(&pattern), WILD).unwrap();
             for text in &texts {
-                let found = parsed.matches(&String::from_iter(text), &Context::default());
+                let found = parsed.matches(&String::from_iter(text), &ConditionValues::default());
                 assert_eq!(found, naive(&pattern, text), "{pattern:?} {text:?}");
             }
         }
     }
 
     #[test]
-    fn variables_stand_for_what_they_are() {
-        let mut context = Context::default();
+    fn variables_are_substituted_literally() {
+        let mut context = ConditionValues::default();
         context.set("aws:username", "a*c");
         let matches = |pattern, text| {
             let pattern = Pattern::parse(pattern, WILD).unwrap();
@@ -341,17 +349,17 @@ mod tests {
         assert!(!matches("${jwt:sub}", ""), "there is none");
         assert!(matches("${jwt:sub, 'nobody'}", "nobody"));
         assert!(matches("${*}${?}${$}", "*?$") && !matches("${*}", "a"));
-        for wrong in [
+        for invalid in [
             "${aws:username",
             "${username}",
             "${aws:userid, b}",
             "${aws:nobody}",
             "${s3:ExistingObjectTag/a}",
         ] {
-            assert!(Pattern::parse(wrong, WILD).is_err(), "{wrong}");
+            assert!(Pattern::parse(invalid, WILD).is_err(), "{invalid}");
         }
-        let folded = Pattern::folded("Home/${aws:username}", WILD).unwrap();
-        context = Context::default();
+        let folded = Pattern::parse_ignoring_case("Home/${aws:username}", WILD).unwrap();
+        context = ConditionValues::default();
         context.set("aws:username", "Eve");
         assert!(folded.matches("hOME/eVE", &context));
         let old = Syntax::Wildcards { variables: false };

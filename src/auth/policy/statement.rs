@@ -1,22 +1,24 @@
 //! One statement: who may do what to what, and when.
 
+use super::action_names::WITHHELD_TOGETHER;
 use super::condition::Condition;
-use super::context::Context;
-use super::document::{Many, Pairs, Principal as Principals, Scalar, Statement as Written};
+use super::context::ConditionValues;
+use super::document::{
+    OneOrMany, Pairs, Principal as RawPrincipal, Scalar, Statement as RawStatement,
+};
 use super::keys;
-use super::names::WITHHELD_TOGETHER;
 use super::pattern::{Pattern, Syntax};
-use super::{ARN, ARN_OF_KEYS, Effect, Malformed, Of, Question};
-use crate::action::{Action, Actions};
+use super::{AccessRequest, Effect, KMS_ARN_PREFIX, MalformedPolicy, PolicyKind, S3_ARN_PREFIX};
+use crate::action::{Action, ActionSet};
 
 const WITHOUT_VARIABLES: Syntax = Syntax::Wildcards { variables: false };
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Statement {
     pub(super) effect: Effect,
-    pub(super) who: Group<Principal>,
-    pub(super) actions: Actions,
-    pub(super) resources: Group<Pattern>,
+    pub(super) principals: Element<Principal>,
+    pub(super) actions: ActionSet,
+    pub(super) resources: Element<Pattern>,
     pub(super) conditions: Vec<Condition>,
     /// See [`covers_all_resources`].
     covers_all_resources: bool,
@@ -24,9 +26,9 @@ pub(super) struct Statement {
 
 /// All that are named, or all others.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Group<T> {
-    pub(super) named: Vec<T>,
-    pub(super) others: bool,
+pub(super) struct Element<T> {
+    pub(super) items: Vec<T>,
+    pub(super) negated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,91 +38,100 @@ pub(super) enum Principal {
     User(String),
 }
 
-impl<T> Group<T> {
-    pub(super) fn has(&self, is: impl Fn(&T) -> bool) -> bool {
-        self.named.iter().any(is) != self.others
+impl<T> Element<T> {
+    pub(super) fn matches(&self, is_match: impl Fn(&T) -> bool) -> bool {
+        self.items.iter().any(is_match) != self.negated
     }
 
     /// Returns whether being named takes access away: in a Deny, or in an Allow's `Not` element.
     fn withholds(&self, effect: Effect) -> bool {
-        (effect == Effect::Deny) != self.others
+        (effect == Effect::Deny) != self.negated
     }
 
     /// What a statement names, as it does or by all others.
-    fn read<W>(
-        these: Option<W>,
-        not: Option<W>,
+    fn parse<W>(
+        positive: Option<W>,
+        negative: Option<W>,
         name: &str,
-        read: impl FnOnce(W) -> Result<Vec<T>, String>,
-    ) -> Result<Self, Malformed> {
-        let (written, others) = match (these, not) {
-            (Some(these), None) => (these, false),
-            (None, Some(not)) => (not, true),
+        parse: impl FnOnce(W) -> Result<Vec<T>, String>,
+    ) -> Result<Self, MalformedPolicy> {
+        let (raw, negated) = match (positive, negative) {
+            (Some(positive), None) => (positive, false),
+            (None, Some(negative)) => (negative, true),
             (None, None) => {
-                return Err(Malformed(format!("Missing required field {name}")));
+                return Err(MalformedPolicy(format!("Missing required field {name}")));
             }
             (Some(_), Some(_)) => {
-                let why = format!("both {name} and Not{name} in a statement");
-                return Err(Malformed(why));
+                let reason = format!("both {name} and Not{name} in a statement");
+                return Err(MalformedPolicy(reason));
             }
         };
-        let named = read(written).map_err(Malformed)?;
-        Ok(Self { named, others })
+        let items = parse(raw).map_err(MalformedPolicy)?;
+        Ok(Self { items, negated })
     }
 }
 
 impl Statement {
     /// Reads a statement, and the actions that it names.
-    pub(super) fn read(
-        written: Written,
-        of: Of,
+    pub(super) fn parse(
+        raw: RawStatement,
+        policy_kind: PolicyKind,
         variables: bool,
-    ) -> Result<(Self, Group<Pattern>), Malformed> {
-        let effect = match written.effect.as_str() {
+    ) -> Result<(Self, Element<Pattern>), MalformedPolicy> {
+        let effect = match raw.effect.as_str() {
             "Allow" => Effect::Allow,
             "Deny" => Effect::Deny,
-            other => return Err(Malformed(format!("Invalid effect: {other}"))),
+            other => return Err(MalformedPolicy(format!("Invalid effect: {other}"))),
         };
-        let covers_all_resources = covers_all_resources(&written);
-        let (mut principal, mut resource) = (written.principal, written.resource);
-        if of == Of::Identity {
+        let covers_all_resources = covers_all_resources(&raw);
+        let (mut principal, mut resource) = (raw.principal, raw.resource);
+        if policy_kind == PolicyKind::Identity {
             // Whoever has it is meant, and the admin API has no resources.
-            if written.not_principal.is_none() {
-                principal = principal.or(Some(Principals::Anyone));
+            if raw.not_principal.is_none() {
+                principal = principal.or(Some(RawPrincipal::Anyone));
             }
-            if written.not_resource.is_none() {
-                resource = resource.or(Some(Many(Vec::new())));
+            if raw.not_resource.is_none() {
+                resource = resource.or(Some(OneOrMany(Vec::new())));
             }
         }
-        let places = Syntax::Wildcards { variables };
-        let action = |Many(names): Many<String>| match names.is_empty() {
+        let syntax = Syntax::Wildcards { variables };
+        let parse_actions = |OneOrMany(names): OneOrMany<String>| match names.is_empty() {
             true => Err("Missing required field Action".to_owned()),
-            false => patterns(&names, |name| Pattern::folded(name, WITHOUT_VARIABLES)),
+            false => parse_patterns(&names, |name| {
+                Pattern::parse_ignoring_case(name, WITHOUT_VARIABLES)
+            }),
         };
-        let place =
-            |Many(names): Many<String>| patterns(&names, |name| Pattern::parse(name, places));
-        let named = Group::read(written.action, written.not_action, "Action", action)?;
+        let parse_resources = |OneOrMany(names): OneOrMany<String>| {
+            parse_patterns(&names, |name| Pattern::parse(name, syntax))
+        };
+        let actions = Element::parse(raw.action, raw.not_action, "Action", parse_actions)?;
         let statement = Self {
             effect,
-            who: Group::read(principal, written.not_principal, "Principal", principals)?,
-            actions: resolve_actions(&named, effect, of),
-            resources: Group::read(resource, written.not_resource, "Resource", place)?,
-            conditions: conditions(written.condition, effect, variables)?,
+            principals: Element::parse(
+                principal,
+                raw.not_principal,
+                "Principal",
+                parse_principals,
+            )?,
+            actions: resolve_actions(&actions, effect, policy_kind),
+            resources: Element::parse(resource, raw.not_resource, "Resource", parse_resources)?,
+            conditions: parse_conditions(raw.condition, effect, variables)?,
             covers_all_resources,
         };
         statement.check_keys()?;
-        Ok((statement, named))
+        Ok((statement, actions))
     }
 
     /// A condition on what no request for these actions has would be no condition, or never hold.
-    fn check_keys(&self) -> Result<(), Malformed> {
-        let is_moot = |condition: &&Condition| {
+    fn check_keys(&self) -> Result<(), MalformedPolicy> {
+        let is_inapplicable = |condition: &&Condition| {
             let mut actions = self.actions.iter().peekable();
-            actions.peek().is_some() && !actions.any(|action| keys::is_of(condition.key(), action))
+            actions.peek().is_some()
+                && !actions.any(|action| keys::applies_to(condition.key(), action))
         };
-        match self.conditions.iter().find(is_moot) {
+        match self.conditions.iter().find(is_inapplicable) {
             None => Ok(()),
-            Some(condition) => Err(Malformed(format!(
+            Some(condition) => Err(MalformedPolicy(format!(
                 "Condition key does not apply to any action in statement: {}",
                 condition.key()
             ))),
@@ -128,34 +139,34 @@ impl Statement {
     }
 
     /// Takes on the actions of one that says the same of them, so that the rest is looked at once. Says whether it did.
-    pub(super) fn absorb(&mut self, other: &Self) -> bool {
-        let is_alike = self.effect == other.effect
+    pub(super) fn try_merge(&mut self, other: &Self) -> bool {
+        let can_merge = self.effect == other.effect
             && self.resources == other.resources
             && self.conditions == other.conditions
-            && self.who == other.who;
-        if is_alike {
+            && self.principals == other.principals;
+        if can_merge {
             self.actions = self.actions.iter().chain(other.actions.iter()).collect();
         }
-        is_alike
+        can_merge
     }
 
     /// What the names begin with that it speaks of. What has no name begins with nothing.
-    pub(super) fn begins(&self) -> Vec<&str> {
-        if self.resources.others || self.actions.iter().any(|action| !action.is_of_s3()) {
+    pub(super) fn resource_prefixes(&self) -> Vec<&str> {
+        if self.resources.negated || self.actions.iter().any(|action| !action.is_s3()) {
             return vec![""];
         }
-        let named = self.resources.named.iter();
-        named.map(Pattern::begin).collect()
+        let listed = self.resources.items.iter();
+        listed.map(Pattern::literal_prefix).collect()
     }
 
     /// Whether it says something to every question for one of its actions about a name that begins so.
-    pub(super) fn is_sure_of(&self, begin: &str) -> bool {
-        let takes_all = |pattern: &Pattern| pattern.is_all_behind(begin);
+    pub(super) fn always_applies_to(&self, prefix: &str) -> bool {
+        let covers_prefix = |pattern: &Pattern| pattern.is_prefix_wildcard(prefix);
         self.conditions.is_empty()
-            && !self.who.others
-            && self.who.named.contains(&Principal::Anyone)
-            && !self.resources.others
-            && self.resources.named.iter().any(takes_all)
+            && !self.principals.negated
+            && self.principals.items.contains(&Principal::Anyone)
+            && !self.resources.negated
+            && self.resources.items.iter().any(covers_prefix)
     }
 
     /// Returns whether it could allow an anonymous caller an action on some object, whose ARN
@@ -164,49 +175,60 @@ impl Statement {
         &self,
         action: Action,
         prefix: &str,
-        context: &Context,
+        context: &ConditionValues,
     ) -> bool {
         let (resources, mut conditions) = (&self.resources, self.conditions.iter());
         self.effect == Effect::Allow
-            && self.actions.has(action)
-            && self.who.has(|principal| *principal == Principal::Anyone)
-            && (resources.others || resources.named.iter().any(|arn| arn.may_begin(prefix)))
-            && conditions.all(|it| keys::is_per_object(it.key()) || it.holds(context))
+            && self.actions.contains(action)
+            && self
+                .principals
+                .matches(|principal| *principal == Principal::Anyone)
+            && (resources.negated || resources.items.iter().any(|arn| arn.can_start_with(prefix)))
+            && conditions.all(|it| keys::is_per_object(it.key()) || it.evaluate(context))
     }
 
     /// Whether it says something to a question for one of its actions.
-    pub(super) fn speaks(&self, of: Of, question: &Question<'_>) -> bool {
-        let context = question.context;
-        let is = |principal: &Principal| match principal {
+    pub(super) fn applies_to(&self, policy_kind: PolicyKind, request: &AccessRequest<'_>) -> bool {
+        let context = request.context;
+        let is_match = |principal: &Principal| match principal {
             Principal::Anyone => true,
-            Principal::User(name) => question.user == Some(name),
+            Principal::User(name) => request.user == Some(name),
         };
         let mut conditions = self.conditions.iter();
-        self.who.has(is)
-            && self.matches_resource(of, question)
-            && conditions.all(|condition| condition.holds(context))
+        self.principals.matches(is_match)
+            && self.matches_resource(policy_kind, request)
+            && conditions.all(|condition| condition.evaluate(context))
     }
 
-    fn matches_resource(&self, of: Of, question: &Question<'_>) -> bool {
-        let (action, context) = (question.action, question.context);
+    fn matches_resource(&self, policy_kind: PolicyKind, request: &AccessRequest<'_>) -> bool {
+        let (action, context) = (request.action, request.context);
         // For an admin, KMS or STS request that the resources cannot describe, fail closed.
         let applies_anyway = self.effect == Effect::Deny || self.covers_all_resources;
-        let Some(resource) = question.resource() else {
+        let Some(resource) = request.resource() else {
             // The listing is filtered key by key.
             return applies_anyway || action == Action::ListKeys;
         };
-        if !action.is_of_s3() {
-            let kind = if question.is_bucket { ARN } else { ARN_OF_KEYS };
-            if !self.resources.named.iter().any(|arn| arn.may_begin(kind)) {
+        if !action.is_s3() {
+            let arn_prefix = if request.is_bucket {
+                S3_ARN_PREFIX
+            } else {
+                KMS_ARN_PREFIX
+            };
+            if !self
+                .resources
+                .items
+                .iter()
+                .any(|arn| arn.can_start_with(arn_prefix))
+            {
                 return applies_anyway;
             }
         }
         // As in MinIO, `bucket/*` also matches the bucket, but never so that it permits a change.
-        let as_prefix = question.bucket().filter(|_| {
-            of == Of::Identity
+        let as_prefix = request.bucket_prefix().filter(|_| {
+            policy_kind == PolicyKind::Identity
                 && (self.resources.withholds(self.effect) || action.only_reads_bucket())
         });
-        self.resources.has(|pattern| {
+        self.resources.matches(|pattern| {
             pattern.matches(resource, context)
                 || as_prefix.is_some_and(|prefix| pattern.matches(prefix, context))
         })
@@ -214,49 +236,54 @@ impl Statement {
 }
 
 /// Returns whether a statement has no resources, or a wildcard for all buckets or all master keys.
-pub(super) fn covers_all_resources(written: &Written) -> bool {
+pub(super) fn covers_all_resources(raw: &RawStatement) -> bool {
     let is_wildcard = |arn: &String| {
         let prefix = arn.strip_suffix('*');
-        prefix.is_some_and(|prefix| ["", ARN, ARN_OF_KEYS].contains(&prefix))
+        prefix.is_some_and(|prefix| ["", S3_ARN_PREFIX, KMS_ARN_PREFIX].contains(&prefix))
     };
-    let covers = |Many(arns): &Many<String>| arns.is_empty() || arns.iter().any(is_wildcard);
-    written.not_resource.is_none() && written.resource.as_ref().is_none_or(covers)
+    let covers =
+        |OneOrMany(arns): &OneOrMany<String>| arns.is_empty() || arns.iter().any(is_wildcard);
+    raw.not_resource.is_none() && raw.resource.as_ref().is_none_or(covers)
 }
 
 /// Returns the actions that a statement applies to. Bucket policies apply only to S3 actions.
-fn resolve_actions(patterns: &Group<Pattern>, effect: Effect, of: Of) -> Actions {
+fn resolve_actions(
+    patterns: &Element<Pattern>,
+    effect: Effect,
+    policy_kind: PolicyKind,
+) -> ActionSet {
     let all = || Action::ALL.iter().copied();
-    let is_named = |action: &Action| {
-        let mut named = patterns.named.iter();
-        named.any(|pattern| pattern.matches(action.as_str(), &Context::default()))
+    let is_listed = |action: &Action| {
+        let mut listed = patterns.items.iter();
+        listed.any(|pattern| pattern.matches(action.as_str(), &ConditionValues::default()))
     };
-    let named: Actions = all().filter(is_named).collect();
+    let listed: ActionSet = all().filter(is_listed).collect();
     let implied = WITHHELD_TOGETHER
         .into_iter()
-        .filter(|(first, _)| patterns.withholds(effect) && named.has(*first))
+        .filter(|(first, _)| patterns.withholds(effect) && listed.contains(*first))
         .map(|(_, second)| second);
-    let named: Actions = named.iter().chain(implied).collect();
+    let listed: ActionSet = listed.iter().chain(implied).collect();
     all()
-        .filter(|action| named.has(*action) != patterns.others)
-        .filter(|action| of == Of::Identity || action.is_of_s3())
+        .filter(|action| listed.contains(*action) != patterns.negated)
+        .filter(|action| policy_kind == PolicyKind::Identity || action.is_s3())
         .collect()
 }
 
-fn patterns(
+fn parse_patterns(
     names: &[String],
-    read: impl Fn(&str) -> Result<Pattern, String>,
+    parse: impl Fn(&str) -> Result<Pattern, String>,
 ) -> Result<Vec<Pattern>, String> {
-    names.iter().map(|name| read(name)).collect()
+    names.iter().map(|name| parse(name)).collect()
 }
 
-fn principals(written: Principals) -> Result<Vec<Principal>, String> {
-    let Principals::Kinds(Pairs(kinds)) = written else {
+fn parse_principals(raw: RawPrincipal) -> Result<Vec<Principal>, String> {
+    let RawPrincipal::Kinds(Pairs(kinds)) = raw else {
         return Ok(vec![Principal::Anyone]);
     };
     let invalid = || "Invalid principal in policy".to_owned();
-    let odd_user = || format!("{}: a user is arn:aws:iam:::user/NAME", invalid());
+    let invalid_user = || format!("{}: a user is arn:aws:iam:::user/NAME", invalid());
     let mut all = Vec::new();
-    for (kind, Many(names)) in kinds {
+    for (kind, OneOrMany(names)) in kinds {
         for name in names {
             all.push(match name.as_str() {
                 _ if kind != "AWS" => return Err(invalid()),
@@ -267,7 +294,7 @@ fn principals(written: Principals) -> Result<Vec<Principal>, String> {
                     let user = user.and_then(|user| user.split_once(":user/"));
                     let user =
                         user.filter(|(_, name)| !name.is_empty() && !name.contains(['*', '?']));
-                    Principal::User(user.ok_or_else(odd_user)?.1.to_owned())
+                    Principal::User(user.ok_or_else(invalid_user)?.1.to_owned())
                 }
             });
         }
@@ -278,19 +305,19 @@ fn principals(written: Principals) -> Result<Vec<Principal>, String> {
     }
 }
 
-fn conditions(
-    Pairs(written): Pairs<Pairs<Many<Scalar>>>,
+fn parse_conditions(
+    Pairs(raw): Pairs<Pairs<OneOrMany<Scalar>>>,
     effect: Effect,
     variables: bool,
-) -> Result<Vec<Condition>, Malformed> {
+) -> Result<Vec<Condition>, MalformedPolicy> {
     let mut all = Vec::new();
-    for (operator, Pairs(keys)) in written {
-        for (key, Many(values)) in keys {
+    for (operator, Pairs(keys)) in raw {
+        for (key, OneOrMany(values)) in keys {
             let values: Vec<String> = values.into_iter().map(|Scalar(value)| value).collect();
             let condition = Condition::parse(&operator, &key, &values, variables);
-            let condition = condition.map_err(Malformed)?;
+            let condition = condition.map_err(MalformedPolicy)?;
             if !keys::is_known(condition.key()) {
-                return Err(Malformed(format!(
+                return Err(MalformedPolicy(format!(
                     "Policy has an invalid condition key: {key}"
                 )));
             }

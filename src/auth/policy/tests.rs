@@ -6,9 +6,9 @@ fn bucket() -> BucketName {
     BucketName::parse("abc").unwrap()
 }
 
-fn read(statement: &str) -> Result<Policy, Malformed> {
+fn bucket_policy(statement: &str) -> Result<Policy, MalformedPolicy> {
     let text = format!("{{\"Version\": \"2012-10-17\", \"Statement\": {statement}}}");
-    Policy::of_bucket(&text, &bucket())
+    Policy::parse_for_bucket(&text, &bucket())
 }
 
 fn object(key: &str) -> Resource {
@@ -16,10 +16,15 @@ fn object(key: &str) -> Resource {
 }
 
 /// What a policy says to nobody who wants an object.
-fn says(policy: &Policy, action: Action, key: &str, context: &Context) -> Option<Effect> {
-    decide(
+fn anonymous_effect(
+    policy: &Policy,
+    action: Action,
+    key: &str,
+    context: &ConditionValues,
+) -> Option<Effect> {
+    evaluate_all(
         [policy],
-        &Question::new(None, action, &object(key), context),
+        &AccessRequest::new(None, action, &object(key), context),
     )
 }
 
@@ -30,93 +35,110 @@ const DOWNLOAD: &str = r#"[
     {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::abc/*"]}]"#;
 
 #[test]
-fn an_id_is_spelled_as_by_aws_or_by_minio() {
+fn accepts_aws_and_minio_spelling_of_id() {
     for id in ["Id", "ID"] {
-        assert!(read(&format!("{DOWNLOAD}, \"{id}\": \"x\"")).is_ok());
+        assert!(bucket_policy(&format!("{DOWNLOAD}, \"{id}\": \"x\"")).is_ok());
     }
 }
 
 #[test]
-fn a_public_bucket_is_read_and_not_written() {
-    let (policy, context) = (read(DOWNLOAD).unwrap(), Context::default());
+fn download_policy_allows_only_reads() {
+    let (policy, context) = (bucket_policy(DOWNLOAD).unwrap(), ConditionValues::default());
     let allow = Some(Effect::Allow);
-    assert_eq!(says(&policy, Action::GetObject, "a/b", &context), allow);
-    assert_eq!(says(&policy, Action::PutObject, "a/b", &context), None);
     assert_eq!(
-        says(&policy, Action::GetObjectVersion, "a/b", &context),
+        anonymous_effect(&policy, Action::GetObject, "a/b", &context),
+        allow
+    );
+    assert_eq!(
+        anonymous_effect(&policy, Action::PutObject, "a/b", &context),
         None
     );
-    let says = |action, resource| {
-        let question = Question::new(None, action, resource, &context);
-        decide([&policy], &question)
+    assert_eq!(
+        anonymous_effect(&policy, Action::GetObjectVersion, "a/b", &context),
+        None
+    );
+    let effect = |action, resource| {
+        let request = AccessRequest::new(None, action, resource, &context);
+        evaluate_all([&policy], &request)
     };
-    let whole = Resource::Bucket(bucket());
-    assert_eq!(says(Action::ListBucket, &whole), allow);
-    assert_eq!(says(Action::DeleteBucket, &whole), None);
+    let bucket_resource = Resource::Bucket(bucket());
+    assert_eq!(effect(Action::ListBucket, &bucket_resource), allow);
+    assert_eq!(effect(Action::DeleteBucket, &bucket_resource), None);
     let other = Resource::Bucket(BucketName::parse("abcd").unwrap());
-    assert_eq!(says(Action::ListBucket, &other), None);
+    assert_eq!(effect(Action::ListBucket, &other), None);
     assert!(policy.is_public());
 }
 
 #[test]
-fn what_is_denied_is_denied_whoever_allows_it() {
-    let policy = read(
+fn deny_overrides_allow() {
+    let policy = bucket_policy(
         r#"[{"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::abc/secret/*",
              "Condition": {"Bool": {"aws:SecureTransport": false}}},
             {"Effect": "Allow", "Principal": "*", "Action": "s3:get*", "Resource": "arn:aws:s3:::abc/*"}]"#,
     );
     let policy = policy.unwrap();
-    let says = |key, secure: &str| {
-        let mut context = Context::default();
+    let effect = |key, secure: &str| {
+        let mut context = ConditionValues::default();
         context.set("aws:SecureTransport", secure);
-        says(&policy, Action::GetObject, key, &context)
+        anonymous_effect(&policy, Action::GetObject, key, &context)
     };
-    assert_eq!(says("secret/a", "false"), Some(Effect::Deny));
-    assert_eq!(says("secret/a", "true"), Some(Effect::Allow));
-    assert_eq!(says("open", "false"), Some(Effect::Allow));
+    assert_eq!(effect("secret/a", "false"), Some(Effect::Deny));
+    assert_eq!(effect("secret/a", "true"), Some(Effect::Allow));
+    assert_eq!(effect("open", "false"), Some(Effect::Allow));
 }
 
 #[test]
-fn what_is_named_by_not_is_all_others() {
-    let policy = read(
+fn not_elements_match_everything_else() {
+    let policy = bucket_policy(
         r#"{"Effect": "Allow", "NotPrincipal": {"AWS": "arn:aws:iam::1:user/eve"}, "NotAction": "s3:PutObject",
             "Resource": "arn:aws:s3:::abc/*"}"#,
     );
-    let (policy, context) = (policy.unwrap(), Context::default());
+    let (policy, context) = (policy.unwrap(), ConditionValues::default());
     assert_eq!(
-        says(&policy, Action::GetObject, "a", &context),
+        anonymous_effect(&policy, Action::GetObject, "a", &context),
         Some(Effect::Allow)
     );
-    assert_eq!(says(&policy, Action::PutObject, "a", &context), None);
+    assert_eq!(
+        anonymous_effect(&policy, Action::PutObject, "a", &context),
+        None
+    );
     let object = object("a");
-    let to = |user| {
-        let question = Question::new(Some(user), Action::GetObject, &object, &context);
-        decide([&policy], &question)
+    let effect_for = |user| {
+        let request = AccessRequest::new(Some(user), Action::GetObject, &object, &context);
+        evaluate_all([&policy], &request)
     };
-    assert_eq!((to("eve"), to("adam")), (None, Some(Effect::Allow)));
+    assert_eq!(
+        (effect_for("eve"), effect_for("adam")),
+        (None, Some(Effect::Allow))
+    );
 }
 
 #[test]
-fn for_some_places_alone_is_not_public() {
-    let from = |operator: &str| {
+fn policy_limited_by_source_ip_is_not_public() {
+    let is_public = |operator: &str| {
         let condition = format!("{{\"{operator}\": {{\"aws:SourceIp\": \"203.0.113.0/24\"}}}}");
-        let policy = read(&format!(
+        let policy = bucket_policy(&format!(
             "{{\"Effect\": \"Allow\", \"Principal\": \"*\", \"Action\": \"s3:GetObject\", \
               \"Resource\": \"arn:aws:s3:::abc/*\", \"Condition\": {condition}}}"
         ));
         policy.unwrap().is_public()
     };
-    assert!(!from("IpAddress") && from("NotIpAddress"));
+    assert!(!is_public("IpAddress") && is_public("NotIpAddress"));
 }
 
 #[test]
-fn what_is_no_policy_of_the_bucket_is_refused_with_a_reason() {
+fn rejects_invalid_bucket_policy_with_reason() {
     let statement = |change: &str, to: &str| {
-        let sound = r#"{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::abc/*"}"#;
-        assert!(read(sound).is_ok() && sound.contains(change), "{change}");
-        read(&sound.replace(change, to)).unwrap_err().to_string()
+        let valid = r#"{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::abc/*"}"#;
+        assert!(
+            bucket_policy(valid).is_ok() && valid.contains(change),
+            "{change}"
+        );
+        bucket_policy(&valid.replace(change, to))
+            .unwrap_err()
+            .to_string()
     };
-    for (change, to, why) in [
+    for (change, to, reason) in [
         ("\"Allow\"", "\"Maybe\"", "Invalid effect"),
         (
             r#""Principal": "*","#,
@@ -169,28 +191,33 @@ fn what_is_no_policy_of_the_bucket_is_refused_with_a_reason() {
         ),
         ("}", "", "valid JSON"),
     ] {
-        let said = statement(change, to);
-        assert!(said.contains(why), "{to}: {said}");
+        let message = statement(change, to);
+        assert!(message.contains(reason), "{to}: {message}");
     }
-    assert!(read("[]").unwrap_err().to_string().contains("empty"));
-    let of_another_time = r#"{"Version": "2013-10-17", "Statement": []}"#;
-    assert!(Policy::of_bucket(of_another_time, &bucket()).is_err());
+    assert!(
+        bucket_policy("[]")
+            .unwrap_err()
+            .to_string()
+            .contains("empty")
+    );
+    let unknown_version = r#"{"Version": "2013-10-17", "Statement": []}"#;
+    assert!(Policy::parse_for_bucket(unknown_version, &bucket()).is_err());
 }
 
-fn of_user(statements: &str) -> Result<Policy, Malformed> {
+fn user_policy(statements: &str) -> Result<Policy, MalformedPolicy> {
     let text = format!("{{\"Version\": \"2012-10-17\", \"Statement\": {statements}}}");
-    Policy::of_identity(&text)
+    Policy::parse_for_identity(&text)
 }
 
 #[test]
-fn built_in_policies_are_policies() {
-    let context = Context::default();
-    let may = |name: &str, action, resource: &Resource| {
-        let policy = Policy::of_identity(built_in(name).unwrap()).unwrap();
-        let question = Question::new(Some("eve"), action, resource, &context);
-        decide([&policy], &question) == Some(Effect::Allow)
+fn built_in_policies_grant_expected_actions() {
+    let context = ConditionValues::default();
+    let allows = |name: &str, action, resource: &Resource| {
+        let policy = Policy::parse_for_identity(built_in(name).unwrap()).unwrap();
+        let request = AccessRequest::new(Some("eve"), action, resource, &context);
+        evaluate_all([&policy], &request) == Some(Effect::Allow)
     };
-    let (object, whole) = (object("a"), Resource::Bucket(bucket()));
+    let (object, bucket_resource) = (object("a"), Resource::Bucket(bucket()));
     for (name, read, write, list, manage) in [
         ("readonly", true, false, false, false),
         ("writeonly", false, true, false, false),
@@ -198,16 +225,24 @@ fn built_in_policies_are_policies() {
         ("consoleAdmin", true, true, true, true),
         ("diagnostics", false, false, false, false),
     ] {
-        assert_eq!(may(name, Action::GetObject, &object), read, "{name} reads");
         assert_eq!(
-            may(name, Action::PutObject, &object),
+            allows(name, Action::GetObject, &object),
+            read,
+            "{name} reads"
+        );
+        assert_eq!(
+            allows(name, Action::PutObject, &object),
             write,
             "{name} writes"
         );
-        assert_eq!(may(name, Action::ListBucket, &whole), list, "{name} lists");
+        assert_eq!(
+            allows(name, Action::ListBucket, &bucket_resource),
+            list,
+            "{name} lists"
+        );
         let service = Resource::Service;
         assert_eq!(
-            may(name, Action::CreateUser, &service),
+            allows(name, Action::CreateUser, &service),
             manage,
             "{name} manages"
         );
@@ -216,37 +251,37 @@ fn built_in_policies_are_policies() {
 }
 
 #[test]
-fn to_name_what_is_in_a_bucket_is_to_name_the_bucket_in_a_users_policy() {
+fn object_wildcard_covers_bucket_in_identity_policy() {
     let statement = r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::ab?/*"}"#;
-    let (policy, context) = (of_user(statement).unwrap(), Context::default());
+    let (policy, context) = (user_policy(statement).unwrap(), ConditionValues::default());
     let lists = |name| {
         let resource = Resource::Bucket(BucketName::parse(name).unwrap());
-        let question = Question::new(Some("eve"), Action::ListBucket, &resource, &context);
-        decide([&policy], &question)
+        let request = AccessRequest::new(Some("eve"), Action::ListBucket, &resource, &context);
+        evaluate_all([&policy], &request)
     };
     assert_eq!((lists("abc"), lists("abcd")), (Some(Effect::Allow), None));
 }
 
 #[test]
-fn what_one_policy_denies_no_other_one_allows() {
-    let allow = of_user(r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}"#).unwrap();
+fn deny_overrides_allow_across_policies() {
+    let allow = user_policy(r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}"#).unwrap();
     let deny = r#"{"Effect": "Deny", "Action": "s3:Get*", "Resource": "arn:aws:s3:::abc/${aws:username}/*"}"#;
-    let deny = of_user(deny).unwrap();
-    let mut context = Context::default();
+    let deny = user_policy(deny).unwrap();
+    let mut context = ConditionValues::default();
     context.set("aws:username", "eve");
-    let says = |key| {
+    let effect = |key| {
         let object = object(key);
-        let question = Question::new(Some("eve"), Action::GetObject, &object, &context);
+        let request = AccessRequest::new(Some("eve"), Action::GetObject, &object, &context);
         let orders = [[&allow, &deny], [&deny, &allow]];
-        orders.map(|policies| decide(policies, &question).unwrap())
+        orders.map(|policies| evaluate_all(policies, &request).unwrap())
     };
-    assert_eq!(says("eve/a"), [Effect::Deny; 2]);
-    assert_eq!(says("adam/a"), [Effect::Allow; 2]);
+    assert_eq!(effect("eve/a"), [Effect::Deny; 2]);
+    assert_eq!(effect("adam/a"), [Effect::Allow; 2]);
 }
 
 #[test]
-fn what_is_no_policy_of_users_is_refused_with_a_reason() {
-    for (statement, why) in [
+fn rejects_invalid_identity_policy_with_reason() {
+    for (statement, reason) in [
         (
             r#"{"Effect": "Allow", "Action": "s3:GetObject"}"#,
             "Missing required field Resource",
@@ -276,24 +311,24 @@ fn what_is_no_policy_of_users_is_refused_with_a_reason() {
             "an unknown variable ${aws:user}",
         ),
     ] {
-        let said = of_user(statement).unwrap_err().to_string();
-        assert!(said.contains(why), "{statement}: {said}");
+        let message = user_policy(statement).unwrap_err().to_string();
+        assert!(message.contains(reason), "{statement}: {message}");
     }
-    for sound in [
+    for valid in [
         r#"{"Effect": "Allow", "Action": ["admin:CreateUser", "kms:*"]}"#,
         r#"{"Effect": "Deny", "Action": "s3:*", "Resource": "*", "Condition": {"Null": {"jwt:sub": "true"}}}"#,
         r#"{"Effect": "Deny", "Action": "s3:*", "Resource": "*", "Condition": {"StringLike": {"s3:prefix": "a*"}}}"#,
         r#"{"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": "*", "Resource": "arn:aws:s3:::abc"}"#,
     ] {
-        assert!(of_user(sound).is_ok(), "{sound}");
+        assert!(user_policy(valid).is_ok(), "{valid}");
     }
 }
 
 /// Decides for a user whose only policy has these statements, as loaded from the cluster state.
 fn is_allowed(statements: &str, action: Action, resource: &Resource) -> bool {
-    let (policy, context) = (of_user(statements).unwrap(), Context::default());
-    let question = Question::new(Some("eve"), action, resource, &context);
-    decide([&policy], &question) == Some(Effect::Allow)
+    let (policy, context) = (user_policy(statements).unwrap(), ConditionValues::default());
+    let request = AccessRequest::new(Some("eve"), action, resource, &context);
+    evaluate_all([&policy], &request) == Some(Effect::Allow)
 }
 
 #[test]
@@ -324,7 +359,7 @@ fn stored_statements_that_are_now_rejected_load_and_fail_closed() {
 
 #[test]
 fn withholding_an_action_also_withholds_its_equivalents() {
-    for (first, second) in names::WITHHELD_TOGETHER {
+    for (first, second) in action_names::WITHHELD_TOGETHER {
         let name = first.as_str();
         for statements in [
             format!(r#"{{"Effect": "Allow", "NotAction": "{name}", "Resource": "*"}}"#),

@@ -3,11 +3,11 @@
 //! These checks apply only to submitted policies. Stored policies predate some of them and must
 //! keep loading.
 
-use super::context::Context;
-use super::document::{Document, Many, Statement};
-use super::pattern::{Pattern, Syntax, is_like};
+use super::context::ConditionValues;
+use super::document::{Document, OneOrMany, Statement};
+use super::pattern::{Pattern, Syntax, wildcard_match};
 use super::statement::covers_all_resources;
-use super::{ARN, ARN_OF_KEYS, Malformed, Of};
+use super::{KMS_ARN_PREFIX, MalformedPolicy, PolicyKind, S3_ARN_PREFIX};
 use crate::action::Action;
 
 /// MinIO's names for operations that another action governs here.
@@ -24,14 +24,14 @@ const GOVERNED_BY: [(&str, Action); 6] = [
 const PLACEHOLDERS: [char; 3] = ['*', '?', '$'];
 
 /// Checks a document that has already been parsed successfully as a policy.
-pub(super) fn check_enforceable(text: &str, of: Of) -> Result<(), Malformed> {
+pub(super) fn check_enforceable(text: &str, kind: PolicyKind) -> Result<(), MalformedPolicy> {
     let document: Document =
-        serde_json::from_str(text).map_err(|error| Malformed(error.to_string()))?;
+        serde_json::from_str(text).map_err(|error| MalformedPolicy(error.to_string()))?;
     let mut statements = document.statement.0.iter();
-    statements.try_for_each(|statement| check_statement(statement, of).map_err(Malformed))
+    statements.try_for_each(|statement| check_statement(statement, kind).map_err(MalformedPolicy))
 }
 
-fn check_statement(statement: &Statement, of: Of) -> Result<(), String> {
+fn check_statement(statement: &Statement, kind: PolicyKind) -> Result<(), String> {
     let mut resources = list(&statement.resource)
         .iter()
         .chain(list(&statement.not_resource));
@@ -43,8 +43,8 @@ fn check_statement(statement: &Statement, of: Of) -> Result<(), String> {
     let mut actions = Vec::new();
     for name in list(&statement.action) {
         let matched = matching_actions(name)?;
-        if !matched.is_empty() && !matched.iter().any(|action| action.is_of_s3()) {
-            if of == Of::Bucket {
+        if !matched.is_empty() && !matched.iter().any(|action| action.is_s3()) {
+            if kind == PolicyKind::Bucket {
                 return Err(format!("Policy has invalid action: {name}"));
             }
             check_admin_resources(statement, name, &matched)?;
@@ -79,7 +79,7 @@ fn check_admin_resources(
     let applies = |arn: &String| {
         actions.iter().any(|action| {
             action.is_admin_on_bucket() && can_match_bucket(arn)
-                || action.is_on_master_key() && !arn.starts_with(ARN)
+                || action.is_on_master_key() && !arn.starts_with(S3_ARN_PREFIX)
         })
     };
     let mut resources = list(&statement.resource)
@@ -107,8 +107,8 @@ fn check_denial(statement: &Statement, actions: &[Action]) -> Result<(), String>
     let resources = list(&statement.resource);
     let applies = |action: &Action| {
         resources.iter().any(|arn| match action {
-            _ if !action.is_of_s3() => true,
-            Action::ListAllMyBuckets => is_like(arn, ARN),
+            _ if !action.is_s3() => true,
+            Action::ListAllMyBuckets => wildcard_match(arn, S3_ARN_PREFIX),
             _ if action.is_on_object() => can_match_object(arn),
             _ => can_match_bucket(arn),
         })
@@ -117,25 +117,25 @@ fn check_denial(statement: &Statement, actions: &[Action]) -> Result<(), String>
         return Ok(());
     }
     Err(format!(
-        "Action does not apply to any resource(s) in statement. Use {ARN}BUCKET for a bucket, \
-         {ARN}BUCKET/* for objects and {ARN}* for the list of buckets."
+        "Action does not apply to any resource(s) in statement. Use {S3_ARN_PREFIX}BUCKET for a bucket, \
+         {S3_ARN_PREFIX}BUCKET/* for objects and {S3_ARN_PREFIX}* for the list of buckets."
     ))
 }
 
-fn list(names: &Option<Many<String>>) -> &[String] {
+fn list(names: &Option<OneOrMany<String>>) -> &[String] {
     names.as_ref().map_or(&[], |names| &names.0)
 }
 
 /// Returns the implemented actions that a name, possibly with wildcards, stands for.
 fn matching_actions(name: &str) -> Result<Vec<Action>, String> {
-    let pattern = Pattern::folded(name, Syntax::Wildcards { variables: false })?;
-    let matches = |action: &Action| pattern.matches(action.as_str(), &Context::default());
+    let pattern = Pattern::parse_ignoring_case(name, Syntax::Wildcards { variables: false })?;
+    let matches = |action: &Action| pattern.matches(action.as_str(), &ConditionValues::default());
     Ok(Action::ALL.iter().copied().filter(matches).collect())
 }
 
 fn is_empty_arn(arn: &str) -> bool {
-    let path = arn.strip_prefix(ARN);
-    arn == ARN_OF_KEYS || path.is_some_and(|path| path.is_empty() || path.starts_with('/'))
+    let path = arn.strip_prefix(S3_ARN_PREFIX);
+    arn == KMS_ARN_PREFIX || path.is_some_and(|path| path.is_empty() || path.starts_with('/'))
 }
 
 /// Returns whether the text before the first placeholder includes part of an object key.
@@ -147,11 +147,11 @@ fn has_literal_key(arn: &str) -> bool {
 }
 
 fn can_match_bucket(arn: &str) -> bool {
-    !arn.starts_with(ARN_OF_KEYS) && !has_literal_key(arn)
+    !arn.starts_with(KMS_ARN_PREFIX) && !has_literal_key(arn)
 }
 
 fn can_match_object(arn: &str) -> bool {
-    !arn.starts_with(ARN_OF_KEYS) && (has_literal_key(arn) || arn.contains(PLACEHOLDERS))
+    !arn.starts_with(KMS_ARN_PREFIX) && (has_literal_key(arn) || arn.contains(PLACEHOLDERS))
 }
 
 /// Returns whether requests for an action supply the service's condition key (in lower case).
@@ -159,7 +159,7 @@ fn has_key(action: Action, key: &str) -> bool {
     match key.split_once(':') {
         // These two KMS actions are evaluated during S3 requests.
         Some(("s3", _)) => {
-            action.is_of_s3() || matches!(action, Action::Decrypt | Action::GenerateDataKey)
+            action.is_s3() || matches!(action, Action::Decrypt | Action::GenerateDataKey)
         }
         Some(("sts", _)) => action.as_str().starts_with("sts:"),
         Some(("svc", _)) => matches!(

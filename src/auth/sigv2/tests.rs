@@ -26,8 +26,8 @@ fn verify(
         query,
         headers: &map,
     };
-    match Claim::read(&view)? {
-        Claim::Version2(claim) => {
+    match Claim::parse(&view)? {
+        Claim::V2(claim) => {
             let now = Timestamp::from_millis(secs * 1000);
             claim.verify(&view, bucket, &SecretKey::new(secret), now)
         }
@@ -36,16 +36,16 @@ fn verify(
 }
 
 /// A request to boto3's server, which it knows as `operator`.
-fn boto(method: &str, target: &str, headers: &[(&str, &str)]) -> Result<(), Error> {
+fn verify_boto(method: &str, target: &str, headers: &[(&str, &str)]) -> Result<(), Error> {
     verify(method, target, headers, None, "a-long-secret", END).map(|_| ())
 }
 
-fn link(query: &str, signature: &str) -> String {
+fn presigned_url(query: &str, signature: &str) -> String {
     format!("{PATH}?{query}AWSAccessKeyId=operator&Signature={signature}&Expires={END}")
 }
 
 #[test]
-fn the_example_of_aws_holds_where_the_host_names_the_bucket() {
+fn aws_presigned_example_verifies_with_virtual_host() {
     let target = "/photos/puppy.jpg?AWSAccessKeyId=AKIAIOSFODNN7EXAMPLE\
                   &Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D&Expires=1175139620";
     let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
@@ -56,65 +56,69 @@ fn the_example_of_aws_holds_where_the_host_names_the_bucket() {
 }
 
 #[test]
-fn links_of_boto3_hold_for_what_they_were_made() {
-    let get = link("", "nLG4vypD3cIhZfyYcXZWft57Mtg%3D");
-    assert_eq!(boto("GET", &get, &[("range", "bytes=0-1")]), Ok(()));
-    let odd = "versionId=abc&response-content-type=text%2Fplain%3B%20charset%3Dutf-8\
+fn boto3_urls_verify_only_unmodified() {
+    let get = presigned_url("", "nLG4vypD3cIhZfyYcXZWft57Mtg%3D");
+    assert_eq!(verify_boto("GET", &get, &[("range", "bytes=0-1")]), Ok(()));
+    let with_overrides = "versionId=abc&response-content-type=text%2Fplain%3B%20charset%3Dutf-8\
                &response-content-disposition=attachment%3B%20filename%3D%22a%20b.txt%22&";
-    let odd = link(odd, "sgaWMel0ict%2BBY%2FBnRw0znR0EU8%3D");
-    assert_eq!(boto("GET", &odd, &[]), Ok(()));
+    let with_overrides = presigned_url(with_overrides, "sgaWMel0ict%2BBY%2FBnRw0znR0EU8%3D");
+    assert_eq!(verify_boto("GET", &with_overrides, &[]), Ok(()));
     let list = format!(
         "/bucket?list-type=2&prefix=x&encoding-type=url&AWSAccessKeyId=operator\
          &Signature=wP%2B6lGKWSut5o6LaBUKuzn5f1%2BU%3D&Expires={END}"
     );
-    assert_eq!(boto("GET", &list, &[]), Ok(()));
-    let typed = link(
+    assert_eq!(verify_boto("GET", &list, &[]), Ok(()));
+    let typed = presigned_url(
         "content-type=text%2Fplain&x-amz-meta-who=me&",
         "WeKeGkHWNVJshFJ97n3lUjcLBWE%3D",
     );
     let headers = [("content-type", "text/plain"), ("x-amz-meta-who", " me ")];
-    assert_eq!(boto("PUT", &typed, &headers), Ok(()));
+    assert_eq!(verify_boto("PUT", &typed, &headers), Ok(()));
     for (method, target, headers) in [
         ("PUT", &get, &[][..]),
         ("GET", &get.replace("~x", "~y"), &[]),
         ("GET", &get.replace(&END.to_string(), "1797522601"), &[]),
         ("GET", &get, &[("x-amz-meta-who", "me")]),
         ("GET", &get.replace('?', "?acl&"), &[]),
-        ("GET", &odd.replace("versionId=abc", "versionId=abd"), &[]),
+        (
+            "GET",
+            &with_overrides.replace("versionId=abc", "versionId=abd"),
+            &[],
+        ),
         ("PUT", &typed, &[headers[1]]),
     ] {
-        let answer = boto(method, target, headers);
-        assert_eq!(answer, Err(Error::SignatureMismatch), "{method} {target}");
+        let result = verify_boto(method, target, headers);
+        assert_eq!(result, Err(Error::SignatureMismatch), "{method} {target}");
     }
 }
 
 #[test]
-fn the_token_of_a_session_is_signed_with_its_link() {
+fn presigned_url_signs_session_token() {
     let token = "x-amz-security-token=1.a%2Bb%2Fc&";
-    let get = link(token, "FEB0x%2Bv%2FbkdxvZ9nnkElXvQ3XBs%3D");
-    assert_eq!(boto("GET", &get, &[]), Ok(()));
+    let get = presigned_url(token, "FEB0x%2Bv%2FbkdxvZ9nnkElXvQ3XBs%3D");
+    assert_eq!(verify_boto("GET", &get, &[]), Ok(()));
     for other in [get.replace("1.a", "1.b"), get.replace(token, "")] {
-        let answer = boto("GET", &other, &[]);
-        assert_eq!(answer, Err(Error::SignatureMismatch), "{other}");
+        let result = verify_boto("GET", &other, &[]);
+        assert_eq!(result, Err(Error::SignatureMismatch), "{other}");
     }
 }
 
 #[test]
-fn nothing_is_added_to_a_link() {
-    let put = link("", "QLkf8TpJhKd%2FvLfat0dgBt%2FCEw8%3D");
-    assert_eq!(boto("PUT", &put, &[]), Ok(()));
-    for more in [
+fn rejects_additions_to_presigned_url() {
+    let put = presigned_url("", "QLkf8TpJhKd%2FvLfat0dgBt%2FCEw8%3D");
+    assert_eq!(verify_boto("PUT", &put, &[]), Ok(()));
+    for extra in [
         "legal-hold",
         "X-Amz-Copy-Source=%2Fother%2Fkey",
         "X%2DAmz%2DSignature=0",
         "x-amz-meta-a=%0A",
         "response-content-type=a%26versionId%3D1",
     ] {
-        let answer = boto("PUT", &format!("{put}&{more}"), &[]);
-        assert!(matches!(answer, Err(Error::HeadersNotSigned(_))), "{more}");
+        let result = verify_boto("PUT", &format!("{put}&{extra}"), &[]);
+        assert!(matches!(result, Err(Error::HeadersNotSigned(_))), "{extra}");
     }
-    for (more, error) in [
-        ("X-Amz-Signature=0", Error::SeveralCredentials),
+    for (extra, error) in [
+        ("X-Amz-Signature=0", Error::MultipleCredentials),
         ("x-amz-copy-source=%2Fother%2Fkey", Error::SignatureMismatch),
         (
             "x%2damz%2dcopy-source=%2Fother%2Fkey",
@@ -125,9 +129,12 @@ fn nothing_is_added_to_a_link() {
             Error::QueryMalformed("a parameter came twice"),
         ),
     ] {
-        assert_eq!(boto("PUT", &format!("{put}&{more}"), &[]), Err(error));
+        assert_eq!(
+            verify_boto("PUT", &format!("{put}&{extra}"), &[]),
+            Err(error)
+        );
     }
-    let twice = boto(
+    let twice = verify_boto(
         "PUT",
         &put,
         &[("content-type", ""), ("content-type", "text/html")],
@@ -137,19 +144,22 @@ fn nothing_is_added_to_a_link() {
         "{twice:?}"
     );
     let token = [("x-amz-security-token", "t")];
-    assert_eq!(boto("PUT", &put, &token), Err(Error::SignatureMismatch));
+    assert_eq!(
+        verify_boto("PUT", &put, &token),
+        Err(Error::SignatureMismatch)
+    );
     for missing in ["&Expires=1797522600", "AWSAccessKeyId=operator"] {
         let part = put.replace(missing, "AWSAccessKeyId=");
-        let answer = boto("PUT", &part, &[]);
+        let result = verify_boto("PUT", &part, &[]);
         assert!(
-            matches!(answer, Err(Error::QueryMalformed(_))),
-            "{answer:?}"
+            matches!(result, Err(Error::QueryMalformed(_))),
+            "{result:?}"
         );
     }
 }
 
 #[test]
-fn the_header_in_the_example_of_aws_holds_for_a_quarter_of_an_hour() {
+fn aws_header_example_verifies_within_clock_skew() {
     let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
     let signed = (
         "authorization",

@@ -42,8 +42,8 @@ pub(super) fn request(view: &RequestView<'_>, parts: &Parts<'_>) -> Vec<u8> {
     for name in parts.signed_headers {
         out.extend_from_slice(name.as_bytes());
         out.push(b':');
-        for (at, value) in view.headers.get_all(name.as_str()).iter().enumerate() {
-            if at > 0 {
+        for (i, value) in view.headers.get_all(name.as_str()).iter().enumerate() {
+            if i > 0 {
                 out.push(b',');
             }
             push_trimmed(&mut out, value.as_bytes());
@@ -61,8 +61,8 @@ pub(super) fn request(view: &RequestView<'_>, parts: &Parts<'_>) -> Vec<u8> {
 fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
     let blank = |b: &u8| *b == b' ' || *b == b'\t';
     let words = value.split(blank).filter(|word| !word.is_empty());
-    for (at, word) in words.enumerate() {
-        if at > 0 {
+    for (i, word) in words.enumerate() {
+        if i > 0 {
             out.push(b' ');
         }
         out.extend_from_slice(word);
@@ -72,13 +72,13 @@ fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
 /// The path with every byte encoded that S3 wants encoded, once: what is escaped already stays
 /// so, `//` and `..` stay, and an escaped slash stays another thing than a slash.
 pub(super) fn path(raw: &str) -> Cow<'_, str> {
-    if raw.bytes().all(|b| unreserved(b) || b == b'/') {
+    if raw.bytes().all(|b| is_unreserved(b) || b == b'/') {
         return Cow::Borrowed(raw);
     }
     let mut out = String::with_capacity(raw.len() + 16);
     let mut rest = raw.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = escape(rest) {
+        if let Some((escaped, after)) = split_escape(rest) {
             push_encoded(&mut out, escaped);
             rest = after;
             continue;
@@ -122,7 +122,7 @@ fn recode(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len());
     let mut rest = raw.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = escape(rest) {
+        if let Some((escaped, after)) = split_escape(rest) {
             push_encoded(&mut out, escaped);
             rest = after;
             continue;
@@ -134,11 +134,11 @@ fn recode(raw: &str) -> String {
 }
 
 /// Decodes a name or value of a query, `+` being a space. `None` if it is not UTF-8.
-pub fn decoded(raw: &str) -> Option<String> {
+pub fn url_decode(raw: &str) -> Option<String> {
     let mut out = Vec::with_capacity(raw.len());
     let mut rest = raw.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = escape(rest) {
+        if let Some((escaped, after)) = split_escape(rest) {
             out.push(escaped);
             rest = after;
             continue;
@@ -150,7 +150,7 @@ pub fn decoded(raw: &str) -> Option<String> {
 }
 
 /// The byte behind an escape at the front, and what follows it.
-fn escape(bytes: &[u8]) -> Option<(u8, &[u8])> {
+fn split_escape(bytes: &[u8]) -> Option<(u8, &[u8])> {
     let (escape, after) = bytes.split_first_chunk::<3>()?;
     let [b'%', high, low] = escape else {
         return None;
@@ -158,12 +158,12 @@ fn escape(bytes: &[u8]) -> Option<(u8, &[u8])> {
     Some(((hex::digit(*high)? << 4) | hex::digit(*low)?, after))
 }
 
-fn unreserved(byte: u8) -> bool {
+fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~')
 }
 
 fn push_encoded(out: &mut String, byte: u8) {
-    if unreserved(byte) {
+    if is_unreserved(byte) {
         out.push(char::from(byte));
         return;
     }
@@ -175,7 +175,7 @@ fn push_encoded(out: &mut String, byte: u8) {
 }
 
 /// Encodes a name or value for a query, or one segment of a path, that is about to be signed.
-pub fn encoded(text: &str) -> String {
+pub fn url_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         push_encoded(&mut out, byte);
@@ -226,12 +226,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn canonical_forms_are_their_own(text in any::<String>()) {
+        fn canonicalization_is_idempotent(text in any::<String>()) {
             let once = path(&text).into_owned();
             assert_eq!(path(&once), once);
             let once = query(&text, None);
             assert_eq!(query(&once, None), once);
-            assert_eq!(decoded(&encoded(&text)), Some(text));
+            assert_eq!(url_decode(&url_encode(&text)), Some(text));
         }
     }
 }

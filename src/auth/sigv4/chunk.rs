@@ -58,17 +58,17 @@ impl ChunkSigner {
     /// Checks the next chunk. Its bytes must not be made visible before.
     pub fn verify_chunk(&mut self, sha256: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
         let expected = self.sign_chunk(sha256);
-        same(&expected, signature)
+        check_equal(&expected, signature)
     }
 
     /// Checks the trailers, after the last chunk.
     pub fn verify_trailer(&mut self, sha256: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
         let expected = self.sign_trailer(sha256);
-        same(&expected, signature)
+        check_equal(&expected, signature)
     }
 }
 
-fn same(expected: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
+fn check_equal(expected: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
     if bool::from(expected.ct_eq(signature)) {
         Ok(())
     } else {

@@ -9,7 +9,7 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::AccessKey;
 use crate::sigv2::ClaimV2;
-use crate::sigv4::canonical::{RequestView, decoded};
+use crate::sigv4::canonical::{RequestView, url_decode};
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::Scope;
 use crate::sigv4::{ALGORITHM, date, hex};
@@ -23,21 +23,21 @@ pub enum Claim {
     /// It says nothing.
     Anonymous,
     /// It carries a signature, which nobody has checked yet.
-    Signed(Box<SignedClaim>),
+    V4(Box<ClaimV4>),
     /// Likewise, in version 2.
-    Version2(Box<ClaimV2>),
+    V2(Box<ClaimV2>),
 }
 
 /// A signature and everything it was made of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SignedClaim {
+pub struct ClaimV4 {
     pub(super) access_key: AccessKey,
     pub(super) scope: Scope,
     pub(super) signed_headers: Vec<String>,
     pub(super) signature: [u8; 32],
     /// As it was written: it is signed so.
     pub(super) date: String,
-    pub(super) at: Timestamp,
+    pub(super) signed_at: Timestamp,
     /// For how many seconds a presigned request lives.
     pub(super) expires_secs: Option<u64>,
     pub(super) payload: PayloadHash,
@@ -47,30 +47,28 @@ pub struct SignedClaim {
 impl Claim {
     /// Reads the claim from headers or query. More than one is refused, as is anything that is
     /// no signature of version 4 or 2.
-    pub fn read(view: &RequestView<'_>) -> Result<Self, Error> {
+    pub fn parse(view: &RequestView<'_>) -> Result<Self, Error> {
         let mut headers = view.headers.get_all(header::AUTHORIZATION).iter();
         let authorization = headers.next();
         if headers.next().is_some() {
-            return Err(Error::SeveralCredentials);
+            return Err(Error::MultipleCredentials);
         }
-        let query = Parameters::read(view.query)?;
-        match (authorization, query.claims()) {
-            (Some(_), true) => Err(Error::SeveralCredentials),
-            (None, true) if query.version2 => match query.version4() {
-                true => Err(Error::SeveralCredentials),
-                false => ClaimV2::of_link(view).map(|c| Self::Version2(Box::new(c))),
+        let query = PresignParams::parse(view.query)?;
+        match (authorization, query.has_credential()) {
+            (Some(_), true) => Err(Error::MultipleCredentials),
+            (None, true) if query.is_v2 => match query.is_v4() {
+                true => Err(Error::MultipleCredentials),
+                false => ClaimV2::from_query(view).map(|c| Self::V2(Box::new(c))),
             },
-            (None, true) => presigned(view, &query).map(|c| Self::Signed(Box::new(c))),
+            (None, true) => parse_presigned(view, &query).map(|c| Self::V4(Box::new(c))),
             (None, false) => Ok(Self::Anonymous),
             (Some(value), false) => {
                 let text = value
                     .to_str()
                     .map_err(|_| Error::HeaderMalformed("it is not ASCII"))?;
                 match text.strip_prefix("AWS ") {
-                    Some(text) => {
-                        ClaimV2::of_header(view, text).map(|c| Self::Version2(Box::new(c)))
-                    }
-                    None => signed(view, text).map(|c| Self::Signed(Box::new(c))),
+                    Some(text) => ClaimV2::from_header(view, text).map(|c| Self::V2(Box::new(c))),
+                    None => parse_authorization(view, text).map(|c| Self::V4(Box::new(c))),
                 }
             }
         }
@@ -82,28 +80,28 @@ impl Claim {
     pub fn credential(&self) -> Option<(&AccessKey, Option<&str>)> {
         match self {
             Self::Anonymous => None,
-            Self::Signed(claim) => Some((&claim.access_key, claim.token.as_deref())),
-            Self::Version2(claim) => Some(claim.credential()),
+            Self::V4(claim) => Some((&claim.access_key, claim.token.as_deref())),
+            Self::V2(claim) => Some(claim.credential()),
         }
     }
 }
 
-impl SignedClaim {
+impl ClaimV4 {
     /// For what the signing key must be derived.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    pub(super) fn malformed(&self, why: &'static str) -> Error {
+    pub(super) fn malformed(&self, reason: &'static str) -> Error {
         match self.expires_secs {
-            Some(_) => Error::QueryMalformed(why),
-            None => Error::HeaderMalformed(why),
+            Some(_) => Error::QueryMalformed(reason),
+            None => Error::HeaderMalformed(reason),
         }
     }
 }
 
 /// `AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…`.
-fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
+fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Error> {
     let malformed = Error::HeaderMalformed;
     let (mechanism, rest) = text.trim().split_once(' ').unwrap_or((text, ""));
     if mechanism != ALGORITHM {
@@ -114,13 +112,13 @@ fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
         let (name, value) = field.trim().split_once('=').ok_or(malformed(
             "expected Credential, SignedHeaders and Signature",
         ))?;
-        let place = match name {
+        let slot = match name {
             "Credential" => &mut credential,
             "SignedHeaders" => &mut names,
             "Signature" => &mut signature,
             _ => return Err(malformed("it has an unknown field")),
         };
-        if place.replace(value).is_some() {
+        if slot.replace(value).is_some() {
             return Err(malformed("it has a field twice"));
         }
     }
@@ -128,13 +126,13 @@ fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
         .and_then(parse_credential)
         .ok_or(malformed("the credential is missing or mal-formed, expecting \"<key>/YYYYMMDD/REGION/SERVICE/aws4_request\""))?;
     let signed_headers = names
-        .and_then(parse_names)
+        .and_then(parse_signed_headers)
         .ok_or(malformed("the signed headers are missing or malformed"))?;
     let signature = signature
         .and_then(hex::decode32)
         .ok_or(malformed("the signature is missing or malformed"))?;
-    let (date, at) = header_date(view.headers)?;
-    let payload = match one(view.headers, "x-amz-content-sha256")? {
+    let (date, signed_at) = header_date(view.headers)?;
+    let payload = match single_header(view.headers, "x-amz-content-sha256")? {
         Some(text) => PayloadHash::parse(text)?,
         None if signed_headers
             .iter()
@@ -145,25 +143,28 @@ fn signed(view: &RequestView<'_>, text: &str) -> Result<SignedClaim, Error> {
         // As curl signs before 8.0, and MinIO takes it: for no body.
         None => PayloadHash::Sha256(Sha256::digest([]).into()),
     };
-    Ok(SignedClaim {
+    Ok(ClaimV4 {
         access_key,
         scope,
         signed_headers,
         signature,
         date,
-        at,
+        signed_at,
         expires_secs: None,
         payload,
-        token: token(view.headers, None)?,
+        token: session_token(view.headers, None)?,
     })
 }
 
 /// The token of a session, which a link may have in its query instead. Either is signed.
-pub(crate) fn token(headers: &HeaderMap, query: Option<String>) -> Result<Option<String>, Error> {
+pub(crate) fn session_token(
+    headers: &HeaderMap,
+    query: Option<String>,
+) -> Result<Option<String>, Error> {
     // Some SDKs send a variable that is set to nothing.
-    let header = one(headers, "x-amz-security-token")?.filter(|token| !token.is_empty());
+    let header = single_header(headers, "x-amz-security-token")?.filter(|token| !token.is_empty());
     match (header, query.filter(|token| !token.is_empty())) {
-        (Some(header), Some(query)) if header != query => Err(Error::SeveralCredentials),
+        (Some(header), Some(query)) if header != query => Err(Error::MultipleCredentials),
         (Some(header), _) => Ok(Some(header.to_owned())),
         (None, query) => Ok(query),
     }
@@ -171,16 +172,19 @@ pub(crate) fn token(headers: &HeaderMap, query: Option<String>) -> Result<Option
 
 /// `x-amz-date`, or `date` in the same form.
 fn header_date(headers: &HeaderMap) -> Result<(String, Timestamp), Error> {
-    let text = match one(headers, "x-amz-date")? {
+    let text = match single_header(headers, "x-amz-date")? {
         Some(text) => Some(text),
-        None => one(headers, "date")?,
+        None => single_header(headers, "date")?,
     };
     text.and_then(|text| Some((text.to_owned(), date::parse(text)?)))
         .ok_or(Error::MissingDate)
 }
 
 /// The value of a field that may come once only.
-pub(crate) fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Error> {
+pub(crate) fn single_header<'a>(
+    headers: &'a HeaderMap,
+    name: &str,
+) -> Result<Option<&'a str>, Error> {
     let mut values = headers.get_all(name).iter();
     let value = values.next().map(|value| value.to_str());
     if values.next().is_some() {
@@ -191,23 +195,23 @@ pub(crate) fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a s
         .map_err(|_| Error::HeaderMalformed("a signed header is not ASCII"))
 }
 
-fn presigned(view: &RequestView<'_>, query: &Parameters) -> Result<SignedClaim, Error> {
+fn parse_presigned(view: &RequestView<'_>, query: &PresignParams) -> Result<ClaimV4, Error> {
     const INCOMPLETE: Error = Error::QueryMalformed(
         "query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, \
          X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters",
     );
-    let needed = |value: &Option<String>| value.clone().ok_or(INCOMPLETE);
-    if needed(&query.algorithm)? != ALGORITHM {
+    let required = |value: &Option<String>| value.clone().ok_or(INCOMPLETE);
+    if required(&query.algorithm)? != ALGORITHM {
         return Err(Error::UnsupportedMechanism);
     }
-    let (access_key, scope) = parse_credential(&needed(&query.credential)?).ok_or(
+    let (access_key, scope) = parse_credential(&required(&query.credential)?).ok_or(
         Error::QueryMalformed("error parsing the X-Amz-Credential parameter"),
     )?;
-    let date = needed(&query.date)?;
-    let at = date::parse(&date).ok_or(Error::QueryMalformed(
+    let date = required(&query.date)?;
+    let signed_at = date::parse(&date).ok_or(Error::QueryMalformed(
         "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"",
     ))?;
-    let expires_secs = needed(&query.expires)?
+    let expires_secs = required(&query.expires)?
         .parse::<i128>()
         .map_err(|_| Error::QueryMalformed("X-Amz-Expires should be a number"))?;
     let expires_secs = u64::try_from(expires_secs)
@@ -226,20 +230,20 @@ fn presigned(view: &RequestView<'_>, query: &Parameters) -> Result<SignedClaim, 
             ));
         }
     }
-    let names = needed(&query.signed_headers)?;
-    let signature = needed(&query.signature)?;
-    Ok(SignedClaim {
+    let names = required(&query.signed_headers)?;
+    let signature = required(&query.signature)?;
+    Ok(ClaimV4 {
         access_key,
         scope,
-        signed_headers: parse_names(&names)
+        signed_headers: parse_signed_headers(&names)
             .ok_or(Error::QueryMalformed("error parsing X-Amz-SignedHeaders"))?,
         signature: hex::decode32(&signature)
             .ok_or(Error::QueryMalformed("error parsing X-Amz-Signature"))?,
         date,
-        at,
+        signed_at,
         expires_secs: Some(expires_secs),
         payload: presigned_payload(view.headers, query.content_sha256.as_deref())?,
-        token: token(view.headers, query.token.clone())?,
+        token: session_token(view.headers, query.token.clone())?,
     })
 }
 
@@ -249,7 +253,7 @@ pub(crate) fn presigned_payload(
     headers: &HeaderMap,
     query: Option<&str>,
 ) -> Result<PayloadHash, Error> {
-    let header = one(headers, "x-amz-content-sha256")?;
+    let header = single_header(headers, "x-amz-content-sha256")?;
     let payload = match (query, header) {
         (Some(a), Some(b)) if a != b => return Err(Error::InvalidContentSha256),
         (Some(text), _) | (None, Some(text)) => PayloadHash::parse(text)?,
@@ -267,8 +271,8 @@ pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
     let end = fields.next()?;
     let (service, region, date) = (fields.next()?, fields.next()?, fields.next()?);
     let access_key = AccessKey::parse(fields.next()?)?;
-    let dated = date.len() == 8 && date.bytes().all(|b| b.is_ascii_digit());
-    if end != "aws4_request" || !dated || service.is_empty() {
+    let is_date = date.len() == 8 && date.bytes().all(|b| b.is_ascii_digit());
+    if end != "aws4_request" || !is_date || service.is_empty() {
         return None;
     }
     let scope = Scope {
@@ -281,7 +285,7 @@ pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
 
 /// `host;x-amz-date`: names of header fields in lower case, each once. With repeats a short request that nobody has signed
 /// would make a text of hundreds of megabytes to hash.
-fn parse_names(text: &str) -> Option<Vec<String>> {
+fn parse_signed_headers(text: &str) -> Option<Vec<String>> {
     let legal =
         |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&b);
     let names: Vec<String> = text.split(';').map(str::to_owned).collect();
@@ -294,7 +298,7 @@ fn parse_names(text: &str) -> Option<Vec<String>> {
 
 /// The parameters of a presigned request.
 #[derive(Default)]
-struct Parameters {
+struct PresignParams {
     algorithm: Option<String>,
     credential: Option<String>,
     date: Option<String>,
@@ -303,47 +307,47 @@ struct Parameters {
     signature: Option<String>,
     content_sha256: Option<String>,
     token: Option<String>,
-    version2: bool,
+    is_v2: bool,
 }
 
-impl Parameters {
-    fn read(query: &str) -> Result<Self, Error> {
-        let mut found = Self::default();
+impl PresignParams {
+    fn parse(query: &str) -> Result<Self, Error> {
+        let mut params = Self::default();
         // Names of signatures are not escaped by anyone; a query without them costs one scan.
         if !query.contains("X-Amz-") && !query.contains("AWSAccessKeyId") {
-            return Ok(found);
+            return Ok(params);
         }
         for pair in query.split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let place = match name {
-                "X-Amz-Algorithm" => &mut found.algorithm,
-                "X-Amz-Credential" => &mut found.credential,
-                "X-Amz-Date" => &mut found.date,
-                "X-Amz-Expires" => &mut found.expires,
-                "X-Amz-SignedHeaders" => &mut found.signed_headers,
-                "X-Amz-Signature" => &mut found.signature,
-                "X-Amz-Content-Sha256" => &mut found.content_sha256,
-                "X-Amz-Security-Token" => &mut found.token,
+            let slot = match name {
+                "X-Amz-Algorithm" => &mut params.algorithm,
+                "X-Amz-Credential" => &mut params.credential,
+                "X-Amz-Date" => &mut params.date,
+                "X-Amz-Expires" => &mut params.expires,
+                "X-Amz-SignedHeaders" => &mut params.signed_headers,
+                "X-Amz-Signature" => &mut params.signature,
+                "X-Amz-Content-Sha256" => &mut params.content_sha256,
+                "X-Amz-Security-Token" => &mut params.token,
                 "AWSAccessKeyId" => {
-                    found.version2 = true;
+                    params.is_v2 = true;
                     continue;
                 }
                 _ => continue,
             };
-            let value = decoded(value).ok_or(Error::QueryMalformed("it is not UTF-8"))?;
-            if place.replace(value).is_some() {
+            let value = url_decode(value).ok_or(Error::QueryMalformed("it is not UTF-8"))?;
+            if slot.replace(value).is_some() {
                 return Err(Error::QueryMalformed("a parameter came twice"));
             }
         }
-        Ok(found)
+        Ok(params)
     }
 
     /// Whether the query claims an identity at all.
-    fn claims(&self) -> bool {
-        self.version4() || self.version2
+    fn has_credential(&self) -> bool {
+        self.is_v4() || self.is_v2
     }
 
-    fn version4(&self) -> bool {
+    fn is_v4(&self) -> bool {
         self.algorithm.is_some() || self.credential.is_some() || self.signature.is_some()
     }
 }

@@ -4,7 +4,7 @@ use types::Timestamp;
 
 /// The last instant that four digits of year can write, in seconds.
 const SECS_MAX: u64 = 253_402_300_799;
-const DAY: u64 = 86_400;
+const SECS_PER_DAY: u64 = 86_400;
 
 /// Reads exactly 16 characters: a date of the calendar from 1970 to 9999.
 pub(crate) fn parse(text: &str) -> Option<Timestamp> {
@@ -39,14 +39,14 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     let shifted = year - u64::from(month <= 2);
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let days = shifted * 365 + shifted / 4 - shifted / 100 + shifted / 400 + day_of_year - 719_468;
-    let secs = days * DAY + hour * 3600 + minute * 60 + second;
+    let secs = days * SECS_PER_DAY + hour * 3600 + minute * 60 + second;
     Some(Timestamp::from_millis(secs * 1000))
 }
 
 /// Writes 16 characters; cuts to whole seconds.
-pub(super) fn write(at: Timestamp) -> String {
+pub(super) fn format(at: Timestamp) -> String {
     let secs = at.as_secs().min(SECS_MAX);
-    let (days, rest) = (secs / DAY, secs % DAY);
+    let (days, rest) = (secs / SECS_PER_DAY, secs % SECS_PER_DAY);
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era =
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_dates_of_the_calendar_are_read() {
+    fn rejects_invalid_dates() {
         for bad in [
             "",
             "20130524T000000",
@@ -97,12 +97,12 @@ mod tests {
         #[test]
         fn every_second_round_trips(secs in 0..=SECS_MAX) {
             let at = Timestamp::from_millis(secs * 1000);
-            assert_eq!(parse(&write(at)), Some(at));
+            assert_eq!(parse(&format(at)), Some(at));
         }
 
         #[test]
         fn no_text_panics(text in any::<String>(), millis in any::<u64>()) {
-            let _ = (parse(&text), write(Timestamp::from_millis(millis)));
+            let _ = (parse(&text), format(Timestamp::from_millis(millis)));
         }
     }
 }

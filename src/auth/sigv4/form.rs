@@ -22,17 +22,17 @@ pub struct FormClaim<'a> {
     policy: &'a str,
     signature: &'a str,
     /// Version 2 has neither.
-    made: Option<(Scope, Timestamp)>,
+    scope_and_time: Option<(Scope, Timestamp)>,
 }
 
 impl<'a> FormClaim<'a> {
     /// Reads fields by their names in lower case. `None` if they claim nothing.
-    pub fn read(fields: &'a BTreeMap<String, String>) -> Result<Option<Self>, Error> {
+    pub fn parse(fields: &'a BTreeMap<String, String>) -> Result<Option<Self>, Error> {
         let field = |name: &str| fields.get(name).map(String::as_str);
-        let (access_key, signature, made) =
+        let (access_key, signature, scope_and_time) =
             match (field("x-amz-credential"), field("awsaccesskeyid")) {
                 (None, None) => return field("policy").map_or(Ok(None), |_| Err(INCOMPLETE)),
-                (Some(_), Some(_)) => return Err(Error::SeveralCredentials),
+                (Some(_), Some(_)) => return Err(Error::MultipleCredentials),
                 (None, Some(key)) => (AccessKey::parse(key), field("signature"), None),
                 (Some(_), None) if field("x-amz-algorithm") != Some(ALGORITHM) => {
                     return Err(Error::UnsupportedMechanism);
@@ -50,7 +50,7 @@ impl<'a> FormClaim<'a> {
             token: field("x-amz-security-token"),
             policy: field("policy").ok_or(INCOMPLETE)?,
             signature: signature.ok_or(INCOMPLETE)?,
-            made,
+            scope_and_time,
         }))
     }
 
@@ -62,21 +62,22 @@ impl<'a> FormClaim<'a> {
     /// Checks that the policy was signed. Whether the form keeps to it is for the caller to find out.
     pub fn verify(&self, secret: &SecretKey, endpoint: Endpoint<'_>) -> Result<Verified, Error> {
         let policy = self.policy.as_bytes();
-        let holds = match &self.made {
-            None => sigv2::holds(secret, policy, self.signature),
-            Some((scope, _)) if !endpoint.is_meant(scope) => {
+        let is_valid = match &self.scope_and_time {
+            None => sigv2::signature_matches(secret, policy, self.signature),
+            Some((scope, _)) if !endpoint.accepts(scope) => {
                 return Err(Error::FormMalformed(
                     "its credential is for another region or service",
                 ));
             }
             Some((scope, _)) => {
                 let signature = SigningKey::derive(secret, scope.clone()).sign_lines(&[policy]);
-                hex::decode32(self.signature).is_some_and(|shown| signature.ct_eq(&shown).into())
+                hex::decode32(self.signature)
+                    .is_some_and(|provided| signature.ct_eq(&provided).into())
             }
         };
-        let at = self.made.as_ref().map(|(_, at)| *at);
-        holds
-            .then(|| Verified::of_form(self.access_key.clone(), at))
+        let at = self.scope_and_time.as_ref().map(|(_, at)| *at);
+        is_valid
+            .then(|| Verified::for_form(self.access_key.clone(), at))
             .ok_or(Error::SignatureMismatch)
     }
 }

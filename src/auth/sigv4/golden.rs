@@ -9,8 +9,7 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{
-    Claim, Endpoint, PayloadHash, RequestView, Scope, SignedClaim, Signer, SigningKey, Verified,
-    hex,
+    Claim, ClaimV4, Endpoint, PayloadHash, RequestView, Scope, Signer, SigningKey, Verified, hex,
 };
 
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -20,21 +19,21 @@ const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b785
 const NOW: u64 = 1_369_353_600_000;
 
 #[derive(Clone)]
-struct Sent {
+struct TestRequest {
     method: Method,
     path: String,
     query: String,
     headers: HeaderMap,
 }
 
-fn sent(method: &str, target: &str, pairs: &[(&str, &str)]) -> Sent {
+fn new_request(method: &str, target: &str, pairs: &[(&str, &str)]) -> TestRequest {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut headers = HeaderMap::new();
     for (name, value) in pairs {
         let name = HeaderName::from_bytes(name.as_bytes()).unwrap();
         headers.append(name, HeaderValue::from_str(value).unwrap());
     }
-    Sent {
+    TestRequest {
         method: Method::from_bytes(method.as_bytes()).unwrap(),
         path: path.to_owned(),
         query: query.to_owned(),
@@ -54,7 +53,7 @@ fn signer() -> Signer {
     Signer::new(root(), SecretKey::new(SECRET), "us-east-1")
 }
 
-impl Sent {
+impl TestRequest {
     fn view(&self) -> RequestView<'_> {
         RequestView {
             method: &self.method,
@@ -64,9 +63,9 @@ impl Sent {
         }
     }
 
-    fn claim(&self) -> Result<SignedClaim, Error> {
-        match Claim::read(&self.view())? {
-            Claim::Signed(claim) => Ok(*claim),
+    fn claim(&self) -> Result<ClaimV4, Error> {
+        match Claim::parse(&self.view())? {
+            Claim::V4(claim) => Ok(*claim),
             other => panic!("{other:?}"),
         }
     }
@@ -97,17 +96,17 @@ fn empty() -> PayloadHash {
 }
 
 #[test]
-fn the_header_examples_of_aws_come_out() {
+fn matches_aws_header_examples() {
     let host = ("host", "examplebucket.s3.amazonaws.com");
     let put_hash = "44ce7dd67c959e0d3524ffac1771dfbba87d2b6b4b4e99e42034a8b803f8b072";
     let table = [
         (
-            sent("GET", "/test.txt", &[host, ("range", "bytes=0-9")]),
+            new_request("GET", "/test.txt", &[host, ("range", "bytes=0-9")]),
             EMPTY,
             "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41",
         ),
         (
-            sent(
+            new_request(
                 "PUT",
                 "/test$file.text",
                 &[
@@ -120,12 +119,12 @@ fn the_header_examples_of_aws_come_out() {
             "98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd",
         ),
         (
-            sent("GET", "/?lifecycle", &[host]),
+            new_request("GET", "/?lifecycle", &[host]),
             EMPTY,
             "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543",
         ),
         (
-            sent("GET", "/?max-keys=2&prefix=J", &[host]),
+            new_request("GET", "/?max-keys=2&prefix=J", &[host]),
             EMPTY,
             "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7",
         ),
@@ -146,7 +145,7 @@ fn the_header_examples_of_aws_come_out() {
 }
 
 #[test]
-fn the_presigned_example_of_aws_comes_out() {
+fn matches_aws_presigned_example() {
     let host = "examplebucket.s3.amazonaws.com";
     let query = signer().presign(&Method::GET, ("/test.txt", ""), host, 86_400, at(NOW));
     assert_eq!(
@@ -156,7 +155,7 @@ fn the_presigned_example_of_aws_comes_out() {
          &X-Amz-Date=20130524T000000Z&X-Amz-Expires=86400&X-Amz-SignedHeaders=host\
          &X-Amz-Signature=aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404"
     );
-    let request = sent("GET", &format!("/test.txt?{query}"), &[("host", host)]);
+    let request = new_request("GET", &format!("/test.txt?{query}"), &[("host", host)]);
     assert_eq!(request.verify().unwrap().payload(), PayloadHash::Unsigned);
     let verify = |now| request.verify_with(SECRET, "us-east-1", now).map(|_| ());
     assert_eq!(verify(NOW + 86_400_000), Ok(()));
@@ -166,7 +165,7 @@ fn the_presigned_example_of_aws_comes_out() {
 }
 
 /// The chunked uploads of the same chapter: 66,560 bytes of `a` in chunks of 64 KiB.
-fn chunked(payload: &str, more: &[(&str, &str)], signed: &str, signature: &str) -> Sent {
+fn chunked(payload: &str, extra: &[(&str, &str)], signed: &str, signature: &str) -> TestRequest {
     let authorization = format!(
         "AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/20130524/us-east-1/s3/aws4_request,\
          SignedHeaders={signed},Signature={signature}"
@@ -180,8 +179,8 @@ fn chunked(payload: &str, more: &[(&str, &str)], signed: &str, signature: &str) 
         ("content-encoding", "aws-chunked"),
         ("x-amz-decoded-content-length", "66560"),
     ];
-    pairs.extend(more);
-    sent("PUT", "/examplebucket/chunkObject.txt", &pairs)
+    pairs.extend(extra);
+    new_request("PUT", "/examplebucket/chunkObject.txt", &pairs)
 }
 
 fn hash(text: &str) -> [u8; 32] {
@@ -193,7 +192,7 @@ fn sha(bytes: &[u8]) -> [u8; 32] {
 }
 
 #[test]
-fn the_chunked_example_of_aws_comes_out() {
+fn matches_aws_chunked_example() {
     let request = chunked(
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
         &[("content-length", "66824")],
@@ -223,7 +222,7 @@ fn the_chunked_example_of_aws_comes_out() {
 }
 
 #[test]
-fn the_trailer_example_of_aws_comes_out() {
+fn matches_aws_trailer_example() {
     let request = chunked(
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER",
         &[("x-amz-trailer", "x-amz-checksum-crc32c")],
@@ -257,43 +256,47 @@ fn a_wrong_secret_fails_with_every_kind_of_payload() {
         PayloadHash::StreamingUnsignedTrailer,
     ];
     for payload in kinds {
-        let request = sent("PUT", "/abc/k", &[("host", "h")]).signed(payload);
+        let request = new_request("PUT", "/abc/k", &[("host", "h")]).signed(payload);
         assert_eq!(request.verify().unwrap().payload(), payload);
         let code = request.verify_with("other", "us-east-1", NOW).map(|_| ());
         assert_eq!(code, Err(Error::SignatureMismatch), "{payload:?}");
     }
-    let mut link = sent("PUT", "/abc/k", &[("host", "h")]);
-    link.query = signer().presign(&link.method, ("/abc/k", ""), "h", 60, at(NOW));
-    for word in ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "x"] {
-        let mut link = link.clone();
-        link.headers
-            .insert("x-amz-content-sha256", HeaderValue::from_str(word).unwrap());
+    let mut presigned = new_request("PUT", "/abc/k", &[("host", "h")]);
+    presigned.query = signer().presign(&presigned.method, ("/abc/k", ""), "h", 60, at(NOW));
+    for value in ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "x"] {
+        let mut presigned = presigned.clone();
+        presigned.headers.insert(
+            "x-amz-content-sha256",
+            HeaderValue::from_str(value).unwrap(),
+        );
         assert_eq!(
-            link.verify().map(|_| ()),
+            presigned.verify().map(|_| ()),
             Err(Error::InvalidContentSha256),
-            "{word}"
+            "{value}"
         );
     }
-    for word in ["STREAMING-UNSIGNED-PAYLOAD-TRAILER", EMPTY] {
-        let mut link = link.clone();
-        link.headers
-            .insert("x-amz-content-sha256", HeaderValue::from_str(word).unwrap());
+    for value in ["STREAMING-UNSIGNED-PAYLOAD-TRAILER", EMPTY] {
+        let mut presigned = presigned.clone();
+        presigned.headers.insert(
+            "x-amz-content-sha256",
+            HeaderValue::from_str(value).unwrap(),
+        );
         assert_eq!(
-            link.verify().map(|_| ()),
+            presigned.verify().map(|_| ()),
             Err(Error::SignatureMismatch),
-            "{word}"
+            "{value}"
         );
     }
-    let code = link.verify_with("other", "us-east-1", NOW).map(|_| ());
+    let code = presigned.verify_with("other", "us-east-1", NOW).map(|_| ());
     assert_eq!(code, Err(Error::SignatureMismatch));
 }
 
 #[test]
-fn headers_that_were_added_on_the_way_are_refused() {
-    let good = sent("GET", "/abc/k", &[("host", "h")]).signed(empty());
-    let mut link = sent("GET", "/abc/k", &[("host", "h")]);
-    link.query = signer().presign(&link.method, ("/abc/k", ""), "h", 60, at(NOW));
-    for request in [good, link] {
+fn rejects_unsigned_amz_and_host_headers() {
+    let good = new_request("GET", "/abc/k", &[("host", "h")]).signed(empty());
+    let mut presigned = new_request("GET", "/abc/k", &[("host", "h")]);
+    presigned.query = signer().presign(&presigned.method, ("/abc/k", ""), "h", 60, at(NOW));
+    for request in [good, presigned] {
         let mut added = request.clone();
         added
             .headers
@@ -306,7 +309,7 @@ fn headers_that_were_added_on_the_way_are_refused() {
             .insert("content-md5", HeaderValue::from_static("x"));
         assert!(plain.verify().is_ok(), "others may be added by proxies");
     }
-    let mut hostless = sent("GET", "/abc/k", &[]).signed(empty());
+    let mut hostless = new_request("GET", "/abc/k", &[]).signed(empty());
     hostless
         .headers
         .insert("host", HeaderValue::from_static("h"));
@@ -315,8 +318,8 @@ fn headers_that_were_added_on_the_way_are_refused() {
 }
 
 #[test]
-fn claims_that_are_not_one_of_version_4_are_refused() {
-    let good = sent("GET", "/abc/k", &[("host", "h")]).signed(empty());
+fn rejects_malformed_authorization() {
+    let good = new_request("GET", "/abc/k", &[("host", "h")]).signed(empty());
     let with = |value: &str| {
         let mut request = good.clone();
         request
@@ -347,10 +350,10 @@ fn claims_that_are_not_one_of_version_4_are_refused() {
     let mut two = good.clone();
     two.headers
         .append("authorization", HeaderValue::from_str(&text).unwrap());
-    assert_eq!(two.claim().map(|_| ()), Err(Error::SeveralCredentials));
+    assert_eq!(two.claim().map(|_| ()), Err(Error::MultipleCredentials));
     let mut both = good.clone();
     both.query = "X-Amz-Signature=00".to_owned();
-    assert_eq!(both.claim().map(|_| ()), Err(Error::SeveralCredentials));
+    assert_eq!(both.claim().map(|_| ()), Err(Error::MultipleCredentials));
     let mut dateless = good.clone();
     dateless.headers.remove("x-amz-date");
     assert_eq!(dateless.claim().map(|_| ()), Err(Error::MissingDate));
@@ -361,12 +364,12 @@ fn claims_that_are_not_one_of_version_4_are_refused() {
         Err(Error::MissingContentSha256)
     );
     assert!(matches!(with("AWS nobody"), Err(Error::HeaderMalformed(_))));
-    let nobody = sent("GET", "/abc/k", &[("host", "h")]);
-    assert_eq!(Claim::read(&nobody.view()), Ok(Claim::Anonymous));
+    let anonymous = new_request("GET", "/abc/k", &[("host", "h")]);
+    assert_eq!(Claim::parse(&anonymous.view()), Ok(Claim::Anonymous));
 }
 
 #[test]
-fn links_with_odd_parameters_are_refused() {
+fn rejects_invalid_presign_parameters() {
     let query = signer().presign(&Method::GET, ("/abc/k", ""), "h", 60, at(NOW));
     for (from, to) in [
         ("X-Amz-Expires=60", "X-Amz-Expires=0"),
@@ -380,16 +383,18 @@ fn links_with_odd_parameters_are_refused() {
         ("%2Fs3%2F", "%2F"),
     ] {
         let target = format!("/abc/k?{}", query.replace(from, to));
-        let claim = sent("GET", &target, &[("host", "h")]).claim().map(|_| ());
+        let claim = new_request("GET", &target, &[("host", "h")])
+            .claim()
+            .map(|_| ());
         assert!(
             matches!(claim, Err(Error::QueryMalformed(_))),
             "{from} -> {to}: {claim:?}"
         );
     }
     let longer = query.replace("X-Amz-Expires=60", "X-Amz-Expires=604800");
-    let request = sent("GET", &format!("/abc/k?{longer}"), &[("host", "h")]);
+    let request = new_request("GET", &format!("/abc/k?{longer}"), &[("host", "h")]);
     assert_eq!(request.verify().map(|_| ()), Err(Error::SignatureMismatch));
-    let token = sent(
+    let token = new_request(
         "GET",
         &format!("/abc/k?{query}&X-Amz-Security-Token=t"),
         &[("host", "h")],
@@ -398,14 +403,14 @@ fn links_with_odd_parameters_are_refused() {
 }
 
 #[test]
-fn the_token_of_a_session_is_signed_wherever_it_is() {
-    let token = |sent: &Sent| {
-        let claim = Claim::read(&sent.view())?;
+fn session_token_is_signed_in_header_and_query() {
+    let token = |request: &TestRequest| {
+        let claim = Claim::parse(&request.view())?;
         let token = claim.credential().and_then(|(_, token)| token);
         Ok::<_, Error>(token.map(str::to_owned))
     };
     let header = [("host", "h"), ("x-amz-security-token", "t")];
-    let mut good = sent("GET", "/abc/k", &header).signed(empty());
+    let mut good = new_request("GET", "/abc/k", &header).signed(empty());
     assert_eq!(token(&good), Ok(Some("t".to_owned())));
     assert!(good.verify().is_ok());
     good.headers
@@ -413,17 +418,18 @@ fn the_token_of_a_session_is_signed_wherever_it_is() {
     assert_eq!(good.verify().map(|_| ()), Err(Error::SignatureMismatch));
     let target = ("/abc/k", "X-Amz-Security-Token=t%2Bu");
     let query = signer().presign(&Method::GET, target, "h", 60, at(NOW));
-    let mut link = sent("GET", &format!("/abc/k?{query}"), &header[..1]);
-    assert_eq!(token(&link), Ok(Some("t+u".to_owned())));
-    assert!(link.verify().is_ok());
-    link.headers
+    let mut presigned = new_request("GET", &format!("/abc/k?{query}"), &header[..1]);
+    assert_eq!(token(&presigned), Ok(Some("t+u".to_owned())));
+    assert!(presigned.verify().is_ok());
+    presigned
+        .headers
         .insert("x-amz-security-token", HeaderValue::from_static("t"));
-    assert_eq!(token(&link), Err(Error::SeveralCredentials));
+    assert_eq!(token(&presigned), Err(Error::MultipleCredentials));
 }
 
 #[test]
-fn a_signature_for_one_service_is_none_for_another() {
-    let good = sent("GET", "/abc/k", &[("host", "h")]).signed(empty());
+fn rejects_signature_for_other_service() {
+    let good = new_request("GET", "/abc/k", &[("host", "h")]).signed(empty());
     let claim = good.claim().unwrap();
     let key = SigningKey::derive(&SecretKey::new(SECRET), claim.scope().clone());
     let verified = claim.verify(&good.view(), &key, Endpoint::STS, at(NOW));
@@ -431,8 +437,8 @@ fn a_signature_for_one_service_is_none_for_another() {
 }
 
 #[test]
-fn place_and_time_must_be_right() {
-    let good = sent("GET", "/abc/k", &[("host", "h")]).signed(empty());
+fn rejects_wrong_scope_and_clock_skew() {
+    let good = new_request("GET", "/abc/k", &[("host", "h")]).signed(empty());
     let region = good.verify_with(SECRET, "eu-west-1", NOW).map(|_| ());
     let expected = "eu-west-1".to_owned();
     assert_eq!(
@@ -487,10 +493,10 @@ fn clients_may_sign_the_path_as_they_send_it() {
         "/abc//a/../b",
         "/abc/a+b%20c",
     ] {
-        let request = sent("GET", path, &[("host", "h")]).signed(empty());
+        let request = new_request("GET", path, &[("host", "h")]).signed(empty());
         assert!(request.verify().is_ok(), "{path}");
     }
-    let mut moved = sent("GET", "/abc/a%2Fb", &[("host", "h")]).signed(empty());
+    let mut moved = new_request("GET", "/abc/a%2Fb", &[("host", "h")]).signed(empty());
     moved.path = "/abc/a%252Fb".to_owned();
     assert_eq!(moved.verify().map(|_| ()), Err(Error::SignatureMismatch));
 }
@@ -501,7 +507,7 @@ proptest! {
         path in "/[a-z0-9/]{1,20}", query in "[a-z]{1,5}=[a-z0-9]{0,5}", value in "[a-z0-9]{1,9}",
         at_byte in any::<usize>(), part in 0..5u8,
     ) {
-        let mut request = sent("PUT", &format!("{path}?{query}"), &[("host", "h"), ("x-amz-meta-a", &value)])
+        let mut request = new_request("PUT", &format!("{path}?{query}"), &[("host", "h"), ("x-amz-meta-a", &value)])
             .signed(PayloadHash::Sha256(Sha256::digest(value.as_bytes()).into()));
         prop_assert_eq!(request.verify().map(|_| ()), Ok(()));
         let change = |text: &str| {
@@ -533,18 +539,18 @@ proptest! {
     ) {
         let texts = [text.clone(), format!("AWS4-HMAC-SHA256 {text}"), format!("AWS4-HMAC-SHA256 Credential={text},SignedHeaders={text},Signature={text}")];
         for text in texts {
-            let mut request = sent("GET", "/", &[("host", "h"), ("authorization", &text)]);
+            let mut request = new_request("GET", "/", &[("host", "h"), ("authorization", &text)]);
             request.path = path.clone();
             request.query = format!("X-Amz-{query}");
             if let Ok(value) = HeaderValue::from_bytes(&bytes) {
                 request.headers.insert("x-amz-date", value);
             }
-            if let Ok(Claim::Signed(claim)) = Claim::read(&request.view()) {
+            if let Ok(Claim::V4(claim)) = Claim::parse(&request.view()) {
                 let _ = claim.check(&request.view(), Endpoint::s3(None), at(NOW));
             }
             request.headers.remove("authorization");
             request.query = format!("X-Amz-Credential={query}&X-Amz-Expires={text}&X-Amz-Date={text}");
-            let _ = Claim::read(&request.view());
+            let _ = Claim::parse(&request.view());
         }
     }
 }

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_64_digits_are_a_hash() {
+    fn decode32_requires_64_hex_digits() {
         let text = encode(&[0xa5; 32]);
         assert_eq!(decode32(&text), Some([0xa5; 32]));
         for bad in [

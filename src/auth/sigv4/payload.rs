@@ -42,7 +42,7 @@ impl PayloadHash {
     }
 
     /// What a request without a signature says, which cannot be that its chunks have some.
-    pub fn of_anonymous(headers: &HeaderMap) -> Result<Self, Error> {
+    pub fn for_anonymous(headers: &HeaderMap) -> Result<Self, Error> {
         presigned_payload(headers, None)
     }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_hash_and_no_word_is_refused() {
+    fn rejects_unknown_values() {
         let ecdsa = "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD";
         for bad in ["", "unsigned-payload", ecdsa, "abc", &"0".repeat(63)] {
             assert_eq!(

@@ -11,7 +11,7 @@ use crate::sigv4::signing_key::{Scope, SigningKey};
 use crate::sigv4::{ALGORITHM, date, hex};
 
 /// Headers that proxies and HTTP libraries change, so they stay unsigned.
-const UNSIGNED: [HeaderName; 8] = [
+const UNSIGNED_HEADERS: [HeaderName; 8] = [
     header::AUTHORIZATION,
     header::USER_AGENT,
     header::EXPECT,
@@ -56,7 +56,7 @@ impl Signer {
     }
 
     /// Derives the key anew when the day has changed.
-    fn key_of(&mut self, date: &str) -> &SigningKey {
+    fn key_for_date(&mut self, date: &str) -> &SigningKey {
         let day = date.get(..8).unwrap_or(date);
         if self.key.scope().date != day {
             let scope = Scope {
@@ -79,14 +79,14 @@ impl Signer {
         payload: PayloadHash,
         now: Timestamp,
     ) -> Option<ChunkSigner> {
-        let date = date::write(now);
+        let date = date::format(now);
         let payload_text = payload.to_text();
-        headers.insert("x-amz-date", value(&date));
-        headers.insert("x-amz-content-sha256", value(&payload_text));
+        headers.insert("x-amz-date", header_value(&date));
+        headers.insert("x-amz-content-sha256", header_value(&payload_text));
         headers.remove(header::AUTHORIZATION);
         let mut signed_headers: Vec<String> = headers
             .keys()
-            .filter(|name| !UNSIGNED.contains(name))
+            .filter(|name| !UNSIGNED_HEADERS.contains(name))
             .map(|name| name.as_str().to_owned())
             .collect();
         signed_headers.sort();
@@ -103,7 +103,7 @@ impl Signer {
             headers,
         };
         let canonical = canonical::request(&view, &parts);
-        let key = self.key_of(&date);
+        let key = self.key_for_date(&date);
         let signature = key.sign_request(&date, &canonical);
         let chunks = payload
             .has_signed_chunks()
@@ -115,7 +115,7 @@ impl Signer {
             signed_headers.join(";"),
             hex::encode(&signature)
         );
-        headers.insert(header::AUTHORIZATION, value(&text));
+        headers.insert(header::AUTHORIZATION, header_value(&text));
         chunks
     }
 
@@ -125,8 +125,8 @@ impl Signer {
         now: Timestamp,
         policy: impl FnOnce(&[(&'static str, String)]) -> String,
     ) -> Vec<(&'static str, String)> {
-        let date = date::write(now);
-        let scope = self.key_of(&date).scope().to_string();
+        let date = date::format(now);
+        let scope = self.key_for_date(&date).scope().to_string();
         let mut fields = vec![
             ("x-amz-algorithm", ALGORITHM.to_owned()),
             ("x-amz-credential", format!("{}/{scope}", self.access_key)),
@@ -148,9 +148,9 @@ impl Signer {
         expires_secs: u64,
         now: Timestamp,
     ) -> String {
-        let date = date::write(now);
-        let scope = self.key_of(&date).scope().to_string();
-        let credential = canonical::encoded(&format!("{}/{scope}", self.access_key));
+        let date = date::format(now);
+        let scope = self.key_for_date(&date).scope().to_string();
+        let credential = canonical::url_encode(&format!("{}/{scope}", self.access_key));
         let mut query = match query {
             "" => String::new(),
             query => format!("{query}&"),
@@ -160,7 +160,7 @@ impl Signer {
              &X-Amz-Expires={expires_secs}&X-Amz-SignedHeaders=host"
         ));
         let mut headers = HeaderMap::new();
-        headers.insert(header::HOST, value(host));
+        headers.insert(header::HOST, header_value(host));
         let parts = Parts {
             path: &canonical::path(path),
             query: &canonical::query(&query, None),
@@ -181,6 +181,6 @@ impl Signer {
 
 /// What this room writes into headers is printable ASCII; a host that is not cannot be signed and
 /// is answered by the server as a mismatch.
-fn value(text: &str) -> HeaderValue {
+fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
 }

@@ -61,8 +61,8 @@ impl SigningKey {
     /// Signs the lines, joined by line feeds.
     pub(super) fn sign_lines(&self, lines: &[&[u8]]) -> [u8; 32] {
         let mut mac = mac(&*self.key);
-        for (at, line) in lines.iter().enumerate() {
-            if at > 0 {
+        for (i, line) in lines.iter().enumerate() {
+            if i > 0 {
                 mac.update(b"\n");
             }
             mac.update(line);

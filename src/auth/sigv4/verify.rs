@@ -5,11 +5,11 @@ use types::Timestamp;
 
 use crate::error::Error;
 use crate::key::AccessKey;
-use crate::policy::Context;
+use crate::policy::ConditionValues;
 use crate::sigv4::ALGORITHM;
 use crate::sigv4::canonical::{self, Parts, RequestView};
 use crate::sigv4::chunk::ChunkSigner;
-use crate::sigv4::claim::SignedClaim;
+use crate::sigv4::claim::ClaimV4;
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::{Scope, SigningKey};
 
@@ -22,20 +22,20 @@ pub struct Verified {
     access_key: AccessKey,
     payload: PayloadHash,
     chunks: Option<ChunkSigner>,
-    way: Way,
+    auth_type: AuthType,
 }
 
 /// How a request was signed.
 #[derive(Debug, Clone, Copy)]
-enum Way {
+enum AuthType {
     /// In version 4, at this time.
-    Header(Timestamp),
+    HeaderV4(Timestamp),
     /// Likewise.
-    Query(Timestamp),
+    QueryV4(Timestamp),
     /// A link in version 2, which does not say when it was made.
-    Link,
+    QueryV2,
     /// A header in version 2, at this time.
-    Header2(Timestamp),
+    HeaderV2(Timestamp),
     /// A form: in version 4 if it says when it was made.
     Form(Option<Timestamp>),
 }
@@ -47,41 +47,41 @@ impl Verified {
             access_key,
             payload,
             chunks: None,
-            way: Way::Link,
+            auth_type: AuthType::QueryV2,
         }
     }
 
     /// The same of a header in version 2.
-    pub(crate) fn at(self, at: Timestamp) -> Self {
-        let way = Way::Header2(at);
-        Self { way, ..self }
+    pub(crate) fn into_v2_header(self, at: Timestamp) -> Self {
+        let auth_type = AuthType::HeaderV2(at);
+        Self { auth_type, ..self }
     }
 
     /// Whether it was a header or a link in version 2.
     pub fn is_version_2(&self) -> bool {
-        matches!(self.way, Way::Header2(_) | Way::Link)
+        matches!(self.auth_type, AuthType::HeaderV2(_) | AuthType::QueryV2)
     }
 
     /// What the signature of a form's policy proves.
-    pub(super) fn of_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
+    pub(super) fn for_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
         Self {
-            way: Way::Form(at),
+            auth_type: AuthType::Form(at),
             ..Self::unchunked(access_key, PayloadHash::Unsigned)
         }
     }
 
     /// Tells policies how the request was signed (S3 API Reference, "Signature Version 4 authentication specific
     /// policy keys").
-    pub fn describe(&self, context: &mut Context, now: Timestamp) {
-        let (version, place, at) = match self.way {
-            Way::Header(at) => (ALGORITHM, "REST-HEADER", Some(at)),
-            Way::Query(at) => (ALGORITHM, "REST-QUERY-STRING", Some(at)),
-            Way::Form(at) => (at.map_or("AWS", |_| ALGORITHM), "POST", at),
-            Way::Header2(at) => ("AWS", "REST-HEADER", Some(at)),
-            Way::Link => ("AWS", "REST-QUERY-STRING", None),
+    pub fn set_condition_keys(&self, context: &mut ConditionValues, now: Timestamp) {
+        let (version, auth_type, at) = match self.auth_type {
+            AuthType::HeaderV4(at) => (ALGORITHM, "REST-HEADER", Some(at)),
+            AuthType::QueryV4(at) => (ALGORITHM, "REST-QUERY-STRING", Some(at)),
+            AuthType::Form(at) => (at.map_or("AWS", |_| ALGORITHM), "POST", at),
+            AuthType::HeaderV2(at) => ("AWS", "REST-HEADER", Some(at)),
+            AuthType::QueryV2 => ("AWS", "REST-QUERY-STRING", None),
         };
         context.set("s3:signatureversion", version);
-        context.set("s3:authType", place);
+        context.set("s3:authType", auth_type);
         context.set("s3:x-amz-content-sha256", self.payload.to_text());
         if let Some(at) = at {
             let age = now.as_millis().saturating_sub(at.as_millis());
@@ -125,12 +125,12 @@ impl<'a> Endpoint<'a> {
         Self { service, region }
     }
 
-    pub(super) fn is_meant(self, scope: &Scope) -> bool {
+    pub(super) fn accepts(self, scope: &Scope) -> bool {
         scope.service == self.service && self.region.is_none_or(|region| region == scope.region)
     }
 }
 
-impl SignedClaim {
+impl ClaimV4 {
     /// Everything that needs no secret: place, time and completeness of the signature. A caller
     /// asks this before it derives and keeps a key, so that the keys kept are for one region and
     /// a day or two.
@@ -161,7 +161,7 @@ impl SignedClaim {
     }
 
     fn check_time(&self, now: Timestamp) -> Result<(), Error> {
-        let (now, at) = (now.as_millis(), self.at.as_millis());
+        let (now, at) = (now.as_millis(), self.signed_at.as_millis());
         match self.expires_secs {
             None if now.abs_diff(at) > SKEW_MS_MAX => Err(Error::Skewed),
             None => Ok(()),
@@ -214,7 +214,7 @@ impl SignedClaim {
         let query = canonical::query(view.query, without);
         let payload = self.payload.to_text();
         let path = canonical::path(view.path);
-        let holds = |path: &str| {
+        let is_valid = |path: &str| {
             let parts = Parts {
                 path,
                 query: &query,
@@ -225,7 +225,7 @@ impl SignedClaim {
             let signature = key.sign_request(&self.date, &canonical);
             bool::from(signature.ct_eq(&self.signature))
         };
-        if !holds(&path) && (path == view.path || !holds(view.path)) {
+        if !is_valid(&path) && (path == view.path || !is_valid(view.path)) {
             return Err(Error::SignatureMismatch);
         }
         let chunks = self
@@ -236,9 +236,9 @@ impl SignedClaim {
             access_key: self.access_key.clone(),
             payload: self.payload,
             chunks,
-            way: match self.expires_secs {
-                None => Way::Header(self.at),
-                Some(_) => Way::Query(self.at),
+            auth_type: match self.expires_secs {
+                None => AuthType::HeaderV4(self.signed_at),
+                Some(_) => AuthType::QueryV4(self.signed_at),
             },
         })
     }

@@ -1,9 +1,9 @@
 //! Numbers at places in bytes that came from a disk.
 
 /// Reads fields of fixed length from the front of bytes; `None` once they run out.
-pub(super) struct Fields<'b>(pub(super) &'b [u8]);
+pub(super) struct FieldReader<'b>(pub(super) &'b [u8]);
 
-impl<'b> Fields<'b> {
+impl<'b> FieldReader<'b> {
     /// The next `len` bytes.
     pub(super) fn bytes(&mut self, len: usize) -> Option<&'b [u8]> {
         let (bytes, rest) = self.0.split_at_checked(len)?;
@@ -44,7 +44,7 @@ impl<'b> Fields<'b> {
     }
 
     /// `Some` if the next `len` bytes are all zero.
-    pub(super) fn zeros(&mut self, len: usize) -> Option<()> {
+    pub(super) fn expect_zeros(&mut self, len: usize) -> Option<()> {
         self.bytes(len)?.iter().all(|byte| *byte == 0).then_some(())
     }
 }

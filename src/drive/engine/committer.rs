@@ -9,61 +9,61 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::RwLock;
-use types::{DataId, Epoch, Order, Slot};
+use types::{DataId, Epoch, SequenceNumber, Slot};
 
 use super::batch::HEADER_LEN;
-use super::entry::Standing;
-use super::head::VALUE_LEN;
-use super::log::Log;
+use super::entry::RebuildState;
+use super::index_value::VALUE_LEN;
+use super::log::LogWriter;
+use super::log_record::FreedSpace;
 use super::manifest::SegmentState;
-use super::queue::{Answer, Force, Job};
-use super::row::Freed;
-use super::segment::Purpose;
-use super::settled::Settled;
-use super::shared::{Frozen, Shared};
+use super::queue::{Force, Job, ReplySender};
+use super::segment::WritePurpose;
+use super::shared::{FlushTask, Shared};
 use super::stats::Counters;
-use super::tree::{Table, Tree};
-use crate::contract::{Committed, Error, Row, Settles};
-use crate::fault::from_io;
+use super::tree::{SharedMemtable, Tree};
+use super::watermarks::Watermarks;
+use crate::api::{Committed, Error, Record, WatermarkUpdate};
 use crate::files::Published;
 use crate::index::Memtable;
-use crate::register::Register;
+use crate::os_error::from_io;
+use crate::record_key::RecordKey;
 
 /// A table in memory is frozen at this size.
-const TABLE_BYTES: usize = 4 << 20;
+const MAX_MEMTABLE_BYTES: usize = 4 << 20;
 /// Or once this much of the log would have to be replayed.
-const REPLAY_BYTES: u64 = 32 << 20;
+const MAX_REPLAY_BYTES: u64 = 32 << 20;
 /// Or this much, where the log is short of space.
-const SHORT_BYTES: u64 = 1 << 20;
+const LOW_SPACE_REPLAY_BYTES: u64 = 1 << 20;
 /// Tables that wait to be flushed before commits wait too.
-const FROZEN_MAX: usize = 4;
+const MAX_FROZEN_MEMTABLES: usize = 4;
 /// Jobs of a batch from which on more are likely to be on their way.
-const CROWD: usize = 4;
+const YIELD_MIN_JOBS: usize = 4;
 /// Bytes of a batch from which on it costs more than its sync does.
-const SMALL_BATCH: usize = 256 << 10;
+const YIELD_MAX_BYTES: usize = 256 << 10;
 /// The buffer is given back beyond this when a batch was unusually large.
-const BUFFER_KEPT: usize = 1 << 20;
+const MAX_RETAINED_BUFFER: usize = 1 << 20;
 /// Kept free in a batch for what is dropped along with what was asked for.
-pub(super) const SLACK: usize = 256 << 10;
+pub(super) const BATCH_HEADROOM: usize = 256 << 10;
 /// Of that, for rows that newer ones replace.
-pub(super) const DROPS_MAX: usize = SLACK / 2;
+pub(super) const MAX_DROP_BYTES: usize = BATCH_HEADROOM / 2;
 /// The rest is for so many notes of their files.
-pub(super) const NOTES_MAX: usize = (SLACK - DROPS_MAX) / 32;
+pub(super) const MAX_FILE_REMOVALS: usize = (BATCH_HEADROOM - MAX_DROP_BYTES) / 32;
 /// Rows that wait to be settled, of which something older may then go. What does not fit is
 /// found again when runs are merged.
-const CROWD_MAX: usize = 1 << 16;
+const MAX_PRUNE_CANDIDATES: usize = 1 << 16;
 
 /// What room the log has, the least first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Room {
+pub(super) enum LogSpace {
     /// For nothing.
     None,
     /// For the small store.
-    Intent,
+    MetaOnly,
     /// For rows that are moved, too.
-    Collection,
+    GcOnly,
     /// For what frees space, and for fences.
-    Scarce,
+    Low,
     /// For everything.
     Ample,
 }
@@ -71,7 +71,7 @@ pub(super) enum Room {
 /// What happens to the index once a batch is durable.
 pub(super) enum Change {
     /// A row is put.
-    Put([u8; VALUE_LEN], Option<Arc<Row>>),
+    Put([u8; VALUE_LEN], Option<Arc<Record>>),
     /// An entry that is no row is put.
     Raw(Vec<u8>),
     /// An entry goes.
@@ -79,59 +79,64 @@ pub(super) enum Change {
 }
 
 /// A change and the key that it is of, as a range of the batch's keys.
-pub(super) struct Effect {
+pub(super) struct IndexUpdate {
     pub(super) key: Range<usize>,
     pub(super) change: Change,
 }
 
 enum Waiter {
-    Commit(Answer<Committed>),
-    Unit(Answer<()>),
+    Commit(ReplySender<Committed>),
+    Unit(ReplySender<()>),
 }
 
 /// A batch in the making.
 #[derive(Default)]
-pub(super) struct Pending {
+pub(super) struct PendingBatch {
     /// Header and entries.
     pub(super) buffer: Vec<u8>,
     /// Keys of the effects, one after another.
     pub(super) keys: Vec<u8>,
-    pub(super) effects: Vec<Effect>,
-    pub(super) raised: Vec<(Slot, Epoch)>,
-    pub(super) freed: Vec<Freed>,
-    pub(super) added: u64,
+    pub(super) updates: Vec<IndexUpdate>,
+    pub(super) raised_fences: Vec<(Slot, Epoch)>,
+    pub(super) freed: Vec<FreedSpace>,
+    pub(super) added_bytes: u64,
     pub(super) commits: u64,
-    pub(super) crowded: Vec<(Slot, Order, Arc<Register>)>,
+    pub(super) prune_candidates: Vec<(Slot, SequenceNumber, Arc<RecordKey>)>,
     pub(super) published: Vec<Published>,
-    pub(super) doomed: Vec<(DataId, u32)>,
-    pub(super) standing: Option<Standing>,
+    pub(super) obsolete_files: Vec<(DataId, u32)>,
+    pub(super) rebuild_state: Option<RebuildState>,
     /// Bytes of the drops that nobody asked for.
-    pub(super) dropped: usize,
+    pub(super) drop_bytes: usize,
     /// Notes that a file of a later generation is gone.
-    pub(super) notes: usize,
+    pub(super) file_removals: usize,
     /// Registers whose drops do not fit, and are left to the next batch.
-    pub(super) deferred: Vec<Register>,
+    pub(super) deferred_prunes: Vec<RecordKey>,
     waiters: Vec<(Waiter, Result<(), Error>)>,
-    freezes: Vec<Answer<()>>,
+    freeze_waiters: Vec<ReplySender<()>>,
 }
 
-impl Pending {
-    fn begin(&mut self) {
-        if self.buffer.capacity() > BUFFER_KEPT {
+impl PendingBatch {
+    fn reset(&mut self) {
+        if self.buffer.capacity() > MAX_RETAINED_BUFFER {
             self.buffer = Vec::new();
             self.keys = Vec::new();
         }
         self.buffer.clear();
         self.buffer.resize(HEADER_LEN, 0);
         self.keys.clear();
-        self.effects.clear();
-        self.raised.clear();
+        self.updates.clear();
+        self.raised_fences.clear();
         self.freed.clear();
-        (self.added, self.commits, self.dropped, self.notes) = (0, 0, 0, 0);
-        self.crowded.clear();
+        (
+            self.added_bytes,
+            self.commits,
+            self.drop_bytes,
+            self.file_removals,
+        ) = (0, 0, 0, 0);
+        self.prune_candidates.clear();
         self.published.clear();
-        self.doomed.clear();
-        self.standing = None;
+        self.obsolete_files.clear();
+        self.rebuild_state = None;
     }
 
     fn is_empty(&self) -> bool {
@@ -139,66 +144,70 @@ impl Pending {
     }
 
     /// Notes a change of the index.
-    pub(super) fn effect(&mut self, key: &[&[u8]], change: Change) {
+    pub(super) fn push_update(&mut self, key: &[&[u8]], change: Change) {
         let from = self.keys.len();
         for part in key {
             self.keys.extend_from_slice(part);
         }
         let key = from..self.keys.len();
-        self.effects.push(Effect { key, change });
+        self.updates.push(IndexUpdate { key, change });
     }
 
     /// The key of an effect.
-    pub(super) fn key(&self, effect: &Effect) -> &[u8] {
-        self.keys.get(effect.key.clone()).unwrap_or_default()
+    pub(super) fn key(&self, update: &IndexUpdate) -> &[u8] {
+        self.keys.get(update.key.clone()).unwrap_or_default()
     }
 }
 
 /// The committer's own state.
 pub(super) struct Committer {
     pub(super) shared: Arc<Shared>,
-    pub(super) log: Log,
+    pub(super) log: LogWriter,
     /// The tree as this thread last saw or made it; only its runs can be newer.
     pub(super) tree: Arc<Tree>,
-    pub(super) pending: Pending,
+    pub(super) pending: PendingBatch,
     /// Fences, those in the batch included.
     pub(super) fences: Vec<Epoch>,
     /// The highest order that ever came, by slot.
-    pub(super) highest: Vec<Order>,
+    pub(super) max_seq: Vec<SequenceNumber>,
     /// What is settled as of this batch.
-    pub(super) settled: Settled,
+    pub(super) watermarks: Watermarks,
     /// Rows that may replace others once they are settled.
-    pub(super) crowd: Crowd,
-    since_freeze: u64,
+    pub(super) prune_queue: PruneQueue,
+    bytes_since_freeze: u64,
 }
 
 /// Registers by the order that must be settled before something in them can be dropped.
 #[derive(Default)]
-pub(super) struct Crowd {
-    slots: BTreeMap<u16, BTreeMap<Order, Arc<Register>>>,
+pub(super) struct PruneQueue {
+    slots: BTreeMap<u16, BTreeMap<SequenceNumber, Arc<RecordKey>>>,
     len: usize,
 }
 
-impl Crowd {
+impl PruneQueue {
     /// Keeps one in mind, unless there are too many.
-    pub(super) fn push(&mut self, slot: Slot, order: Order, register: Arc<Register>) {
-        if self.len < CROWD_MAX {
+    pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, record_key: Arc<RecordKey>) {
+        if self.len < MAX_PRUNE_CANDIDATES {
             let slot = self.slots.entry(slot.number()).or_default();
-            self.len += usize::from(slot.insert(order, register).is_none());
+            self.len += usize::from(slot.insert(seq, record_key).is_none());
         }
     }
 
     /// Takes out those of a slot that are settled now, each once.
-    pub(super) fn take(&mut self, slot: Slot, settled: &Settled) -> Vec<Arc<Register>> {
-        let Some(orders) = self.slots.get_mut(&slot.number()) else {
+    pub(super) fn take_committed(
+        &mut self,
+        slot: Slot,
+        watermarks: &Watermarks,
+    ) -> Vec<Arc<RecordKey>> {
+        let Some(by_seq) = self.slots.get_mut(&slot.number()) else {
             return Vec::new();
         };
-        let mut taken: Vec<_> = orders
-            .extract_if(.., |order, _| settled.covers(slot, *order))
-            .map(|(_, register)| register)
+        let mut taken: Vec<_> = by_seq
+            .extract_if(.., |seq, _| watermarks.covers(slot, *seq))
+            .map(|(_, record_key)| record_key)
             .collect();
         self.len -= taken.len();
-        if orders.is_empty() {
+        if by_seq.is_empty() {
             self.slots.remove(&slot.number());
         }
         taken.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
@@ -208,49 +217,51 @@ impl Crowd {
 }
 
 /// What a start hands to the committer.
-pub(super) struct Beginning {
-    pub(super) log: Log,
+pub(super) struct CommitterInit {
+    pub(super) log: LogWriter,
     pub(super) fences: Vec<Epoch>,
-    pub(super) highest: Vec<Order>,
-    pub(super) settled: Settled,
-    pub(super) crowd: Crowd,
+    pub(super) max_seq: Vec<SequenceNumber>,
+    pub(super) watermarks: Watermarks,
+    pub(super) prune_queue: PruneQueue,
     /// Bytes of the log that a start would have to replay now.
-    pub(super) replayed: u64,
+    pub(super) replay_bytes: u64,
 }
 
 impl Committer {
-    pub(super) fn new(shared: Arc<Shared>, beginning: Beginning) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, init: CommitterInit) -> Self {
         let tree = shared.tree();
         Self {
             shared,
-            log: beginning.log,
+            log: init.log,
             tree,
-            pending: Pending::default(),
-            fences: beginning.fences,
-            highest: beginning.highest,
-            settled: beginning.settled,
-            crowd: beginning.crowd,
-            since_freeze: beginning.replayed,
+            pending: PendingBatch::default(),
+            fences: init.fences,
+            max_seq: init.max_seq,
+            watermarks: init.watermarks,
+            prune_queue: init.prune_queue,
+            bytes_since_freeze: init.replay_bytes,
         }
     }
 
     /// Commits until the queue is closed, or a write fails.
     pub(super) fn run(mut self) {
         let mut jobs = Vec::new();
-        while let Some(bytes) = self.shared.queue.take(&mut jobs) {
-            let is_crowded = jobs.len() >= CROWD && bytes < SMALL_BATCH;
-            let failed = self.commit(&mut jobs, bytes).err();
+        while let Some(bytes) = self.shared.queue.take_batch(&mut jobs) {
+            let should_yield = jobs.len() >= YIELD_MIN_JOBS && bytes < YIELD_MAX_BYTES;
+            let write_error = self.commit_batch(&mut jobs, bytes).err();
             let health = &self.shared.health;
-            let unfit = || health.check_write().err().filter(|_| !health.is_hung());
-            let end = failed.map(|error| self.end_service(error)).or_else(unfit);
-            if let Some(error) = end {
+            let health_error = || health.check_write().err().filter(|_| !health.is_hung());
+            let fatal = write_error
+                .map(|error| self.handle_write_failure(error))
+                .or_else(health_error);
+            if let Some(error) = fatal {
                 for (waiter, _) in self.pending.waiters.drain(..) {
-                    waiter.answer(Err(error.clone()), 0);
+                    waiter.reply(Err(error.clone()), 0);
                 }
-                self.refuse_rest(&mut jobs, &error);
+                self.reject_remaining(&mut jobs, &error);
                 return;
             }
-            if is_crowded {
+            if should_yield {
                 // A batch costs as much CPU as a third of a small PUT. Where that is short, those who fill the next one go
                 // first; where a core is idle this returns at once, which no timer would.
                 std::thread::yield_now();
@@ -260,160 +271,166 @@ impl Committer {
 
     /// Nothing is written after a batch that may be half there. Readers were not shown any of it: a file
     /// system that takes no writes any more is still read.
-    fn end_service(&self, error: Error) -> Error {
+    fn handle_write_failure(&self, error: Error) -> Error {
         if error == Error::ReadOnly {
             self.shared.health.set_read_only();
             return error;
         }
-        let why = format!("the log cannot be written: {error}");
-        self.shared.health.kill(&why);
-        Error::Offline(Arc::from(why))
+        let reason = format!("the log cannot be written: {error}");
+        self.shared.health.mark_failed(&reason);
+        Error::Offline(Arc::from(reason))
     }
 
-    fn refuse_rest(&self, jobs: &mut Vec<Job>, error: &Error) {
+    fn reject_remaining(&self, jobs: &mut Vec<Job>, error: &Error) {
         self.shared.queue.close(&error.to_string());
-        jobs.drain(..).for_each(|job| job.refuse(error.clone()));
-        while self.shared.queue.take(jobs).is_some() {
-            jobs.drain(..).for_each(|job| job.refuse(error.clone()));
+        jobs.drain(..).for_each(|job| job.reject(error.clone()));
+        while self.shared.queue.take_batch(jobs).is_some() {
+            jobs.drain(..).for_each(|job| job.reject(error.clone()));
         }
     }
 
     /// One batch.
-    fn commit(&mut self, jobs: &mut Vec<Job>, bytes: usize) -> Result<(), Error> {
+    fn commit_batch(&mut self, jobs: &mut Vec<Job>, bytes: usize) -> Result<(), Error> {
         self.tree = self.shared.tree();
-        self.pending.begin();
-        let told = std::mem::take(&mut *self.shared.told.lock());
-        let slack = SLACK + 64 * (told.marks.len() + told.floors.len());
-        let room = self.make_room(jobs, bytes, slack);
+        self.pending.reset();
+        let unsynced = std::mem::take(&mut *self.shared.unsynced_watermarks.lock());
+        let headroom = BATCH_HEADROOM + 64 * (unsynced.watermarks.len() + unsynced.floors.len());
+        let space = self.reserve_space(jobs, bytes, headroom);
         let forced = jobs
             .iter()
             .any(|job| matches!(job, Job::Sync(Force::Yes, _)));
-        if room < Room::Scarce {
+        if space < LogSpace::Low {
             // Not lost: it comes again with the next batch.
-            self.untell(told);
+            self.requeue_watermarks(unsynced);
         } else {
-            self.take_in(told);
+            self.prepare_watermarks(unsynced);
         }
         // Last: a moved row cannot be read in its new place before the batch is written.
-        if let Some(at) = jobs.iter().position(|job| matches!(job, Job::Move(..))) {
-            let moves = jobs.remove(at);
+        if let Some(index) = jobs.iter().position(|job| matches!(job, Job::Move(..))) {
+            let moves = jobs.remove(index);
             jobs.push(moves);
         }
         let shared = Arc::clone(&self.shared);
-        let batch = shared.batch.lock();
-        for job in jobs.drain(..).filter(Job::is_wanted) {
-            self.prepare(job, room);
+        let batch_guard = shared.batch_lock.lock();
+        for job in jobs.drain(..).filter(Job::should_run) {
+            self.prepare(job, space);
         }
-        if !self.pending.is_empty() || forced && room != Room::None {
+        if !self.pending.is_empty() || forced && space != LogSpace::None {
             self.write()?;
             self.apply();
         }
-        drop(batch);
+        drop(batch_guard);
         // Without room they wait for a batch that has some.
-        if room >= Room::Scarce && !self.pending.deferred.is_empty() {
-            let deferred = std::mem::take(&mut self.pending.deferred);
-            self.shared.queue.push(Job::Revisit(deferred));
+        if space >= LogSpace::Low && !self.pending.deferred_prunes.is_empty() {
+            let deferred = std::mem::take(&mut self.pending.deferred_prunes);
+            self.shared.queue.push(Job::Prune(deferred));
         }
-        self.answer();
-        self.freeze_if_due(room);
+        self.acknowledge();
+        self.freeze_if_due(space);
         Ok(())
     }
 
     /// Makes room for as much of the batch as there is some for; it is no longer than that then.
-    fn make_room(&mut self, jobs: &[Job], bytes: usize, slack: usize) -> Room {
-        let before = self.log.active().id;
-        let of = |purpose| -> usize { jobs.iter().map(|job| job.bytes_for(purpose)).sum() };
-        let room = if self.log.make_room(bytes + slack, Purpose::Growth) {
-            Room::Ample
+    fn reserve_space(&mut self, jobs: &[Job], bytes: usize, headroom: usize) -> LogSpace {
+        let prev_segment = self.log.active().id;
+        let bytes_needed =
+            |purpose| -> usize { jobs.iter().map(|job| job.bytes_for(purpose)).sum() };
+        let space = if self.log.reserve(bytes + headroom, WritePurpose::Data) {
+            LogSpace::Ample
+        } else if self.log.reserve(
+            bytes_needed(WritePurpose::Maintenance) + headroom,
+            WritePurpose::Maintenance,
+        ) {
+            LogSpace::Low
         } else if self
             .log
-            .make_room(of(Purpose::Upkeep) + slack, Purpose::Upkeep)
+            .reserve(bytes_needed(WritePurpose::Gc), WritePurpose::Gc)
         {
-            Room::Scarce
+            LogSpace::GcOnly
         } else if self
             .log
-            .make_room(of(Purpose::Collection), Purpose::Collection)
+            .reserve(bytes_needed(WritePurpose::Meta), WritePurpose::Meta)
         {
-            Room::Collection
-        } else if self.log.make_room(of(Purpose::Intent), Purpose::Intent) {
-            Room::Intent
+            LogSpace::MetaOnly
         } else {
-            Room::None
+            LogSpace::None
         };
-        if self.log.active().id != before || room != Room::Ample {
+        if self.log.active().id != prev_segment || space != LogSpace::Ample {
             self.shared
-                .chores
-                .add(|chores| chores.segments_changed = true);
+                .tasks
+                .update(|tasks| tasks.segments_changed = true);
         }
-        room
+        space
     }
 
     /// Keeps for the next batch what this one has no room for: once each, however long that lasts.
-    fn untell(&self, told: Settles) {
-        let mut waiting = self.shared.told.lock();
-        let newer = std::mem::take(&mut *waiting);
-        let mut all = Settled::default();
-        all.take_in(&told);
-        all.take_in(&newer);
-        *waiting = all.all();
-        drop(waiting);
-        self.shared.chores.tell();
+    fn requeue_watermarks(&self, unsynced: WatermarkUpdate) {
+        let mut queued = self.shared.unsynced_watermarks.lock();
+        let newer = std::mem::take(&mut *queued);
+        let mut merged = Watermarks::default();
+        merged.apply(&unsynced);
+        merged.apply(&newer);
+        *queued = merged.to_update();
+        drop(queued);
+        self.shared.tasks.mark_watermarks_pending();
     }
 
-    fn prepare(&mut self, job: Job, room: Room) {
+    fn prepare(&mut self, job: Job, space: LogSpace) {
         match job {
-            Job::Commit(commit, answer) => {
-                let result = self.prepare_commit(*commit, room);
-                self.pending.waiters.push((Waiter::Commit(answer), result));
+            Job::Commit(commit, reply_tx) => {
+                let result = self.prepare_commit(*commit, space);
+                self.pending
+                    .waiters
+                    .push((Waiter::Commit(reply_tx), result));
             }
-            Job::Raise(fence, answer) => {
-                let result = self.raise(fence, room);
-                self.wait(answer, result);
+            Job::RaiseFence(fence, reply_tx) => {
+                let result = self.raise_fence(fence, space);
+                self.add_waiter(reply_tx, result);
             }
-            Job::Meta(writes, answer) => {
-                let result = self.prepare_meta(&writes, room);
-                self.wait(answer, result);
+            Job::Meta(writes, reply_tx) => {
+                let result = self.prepare_meta(&writes, space);
+                self.add_waiter(reply_tx, result);
             }
-            Job::Discard(discard, answer) => {
-                let result = self.prepare_discard(&discard, room);
-                self.wait(answer, result);
+            Job::Discard(discard, reply_tx) => {
+                let result = self.prepare_discard(&discard, space);
+                self.add_waiter(reply_tx, result);
             }
-            Job::Move(moves, answer) => {
-                let result = self.prepare_moves(&moves, room);
-                self.wait(answer, result);
+            Job::Move(moves, reply_tx) => {
+                let result = self.prepare_moves(&moves, space);
+                self.add_waiter(reply_tx, result);
             }
-            Job::Standing(standing, answer) => {
-                let result = self.prepare_standing(standing, room);
-                self.wait(answer, result);
+            Job::SetRebuildState(rebuild_state, reply_tx) => {
+                let result = self.prepare_rebuild_state(rebuild_state, space);
+                self.add_waiter(reply_tx, result);
             }
-            Job::Revisit(registers) if room < Room::Scarce => {
-                self.pending.deferred.extend(registers);
+            Job::Prune(record_keys) if space < LogSpace::Low => {
+                self.pending.deferred_prunes.extend(record_keys);
             }
-            Job::Revisit(registers) => registers.iter().for_each(|it| self.supersede(it)),
-            Job::Sync(_, answer) => self.wait(answer, Ok(())),
-            Job::Freeze(answer) => self.pending.freezes.push(answer),
+            Job::Prune(record_keys) => record_keys.iter().for_each(|it| self.prune_superseded(it)),
+            Job::Sync(_, reply_tx) => self.add_waiter(reply_tx, Ok(())),
+            Job::Freeze(reply_tx) => self.pending.freeze_waiters.push(reply_tx),
         }
     }
 
-    fn wait(&mut self, answer: Answer<()>, result: Result<(), Error>) {
-        self.pending.waiters.push((Waiter::Unit(answer), result));
+    fn add_waiter(&mut self, reply_tx: ReplySender<()>, result: Result<(), Error>) {
+        self.pending.waiters.push((Waiter::Unit(reply_tx), result));
     }
 
     /// Makes the batch durable, files first.
     fn write(&mut self) -> Result<(), Error> {
         let published = std::mem::take(&mut self.pending.published);
         self.shared.shards.sync_directories(published)?;
-        let peers = *self.settled.peers();
+        let peers = *self.watermarks.peers();
         self.log
-            .go_on_behind(self.shared.reached.load(Ordering::Acquire));
+            .advance_past(self.shared.predecessor_position.load(Ordering::Acquire));
         let buffer = &mut self.pending.buffer;
         self.log
             .append(buffer, &peers)
             .map_err(|error| from_io(&error))?;
         // What is written below a path that leads elsewhere now is not stored.
-        self.shared.root.still_itself()?;
+        self.shared.root.check_attached()?;
         *self.shared.peers.lock() = peers;
-        self.since_freeze += buffer.len() as u64;
+        self.bytes_since_freeze += buffer.len() as u64;
         let counters = &self.shared.counters;
         Counters::add(&counters.batches, 1);
         Counters::add(&counters.commits, self.pending.commits);
@@ -424,12 +441,12 @@ impl Committer {
     /// Shows the batch to readers: rows before the fences that promise them.
     fn apply(&mut self) {
         let pending = &mut self.pending;
-        self.log.active().add_live(pending.added);
+        self.log.active().add_live(pending.added_bytes);
         {
             let mut table = self.tree.active.write();
-            for effect in &pending.effects {
-                let key = pending.keys.get(effect.key.clone()).unwrap_or_default();
-                match &effect.change {
+            for update in &pending.updates {
+                let key = pending.keys.get(update.key.clone()).unwrap_or_default();
+                match &update.change {
                     Change::Put(value, ..) => table.insert(key, Some(value)),
                     Change::Raw(value) => table.insert(key, Some(value)),
                     Change::Remove => table.insert(key, None),
@@ -437,68 +454,79 @@ impl Committer {
             }
         }
         for freed in pending.freed.drain(..) {
-            if let Some(segment) = self.shared.segments.find(freed.segment) {
-                segment.free(u64::from(freed.bytes));
+            if let Some(segment) = self.shared.segments.get(freed.segment) {
+                segment.sub_live(u64::from(freed.bytes));
             }
         }
-        for (slot, epoch) in pending.raised.drain(..) {
+        for (slot, epoch) in pending.raised_fences.drain(..) {
             if let Some(fence) = self.shared.fences.get(slot.index()) {
                 fence.store(epoch.as_u64(), Ordering::Release);
             }
         }
-        if let Some(standing) = pending.standing {
-            self.shared.health.set_standing(standing);
+        if let Some(rebuild_state) = pending.rebuild_state {
+            self.shared.health.set_rebuild_state(rebuild_state);
         }
-        for (slot, order, register) in pending.crowded.drain(..) {
-            self.crowd.push(slot, order, register);
+        for (slot, seq, record_key) in pending.prune_candidates.drain(..) {
+            self.prune_queue.push(slot, seq, record_key);
         }
-        if !pending.doomed.is_empty() {
+        if !pending.obsolete_files.is_empty() {
             self.shared
-                .doomed
+                .obsolete_files
                 .lock()
-                .extend(pending.doomed.iter().copied());
+                .extend(pending.obsolete_files.iter().copied());
             self.shared
-                .chores
-                .add(|chores| chores.doomed.append(&mut pending.doomed));
+                .tasks
+                .update(|tasks| tasks.obsolete_files.append(&mut pending.obsolete_files));
         }
         self.shared
             .position
-            .store(self.log.end().next - 1, Ordering::Release);
+            .store(self.log.end().next_batch - 1, Ordering::Release);
         self.shared.failpoints.hit("commit.visible");
     }
 
-    fn answer(&mut self) {
-        let position = self.log.end().next - 1;
+    fn acknowledge(&mut self) {
+        let position = self.log.end().next_batch - 1;
         for (waiter, result) in self.pending.waiters.drain(..) {
-            waiter.answer(result, position);
+            waiter.reply(result, position);
         }
         self.shared.failpoints.hit("commit.acknowledged");
     }
 
-    fn freeze_if_due(&mut self, room: Room) {
+    fn freeze_if_due(&mut self, space: LogSpace) {
         let (bytes, len) = {
             let table = self.tree.active.read();
             (table.bytes(), table.len())
         };
-        let asked = !self.pending.freezes.is_empty() && (len > 0 || self.since_freeze > 0);
-        let waiting = || self.shared.chores.look(|chores| !chores.frozen.is_empty());
+        let requested =
+            !self.pending.freeze_waiters.is_empty() && (len > 0 || self.bytes_since_freeze > 0);
+        let flush_pending = || {
+            self.shared
+                .tasks
+                .with_state(|tasks| !tasks.frozen.is_empty())
+        };
         // What is dead in the log gives its space back only behind what a start replays.
-        let short = room < Room::Ample && self.since_freeze >= SHORT_BYTES && !waiting();
-        if bytes >= TABLE_BYTES || self.since_freeze >= REPLAY_BYTES || asked || short {
+        let low_space = space < LogSpace::Ample
+            && self.bytes_since_freeze >= LOW_SPACE_REPLAY_BYTES
+            && !flush_pending();
+        if bytes >= MAX_MEMTABLE_BYTES
+            || self.bytes_since_freeze >= MAX_REPLAY_BYTES
+            || requested
+            || low_space
+        {
             self.freeze();
             self.wait_for_flush();
         } else if len > 0 {
-            self.shared.chores.begin_activity();
+            self.shared.tasks.mark_memtable_dirty();
         }
-        for answer in self.pending.freezes.drain(..) {
+        for reply_tx in self.pending.freeze_waiters.drain(..) {
             // Whoever asked may have gone.
-            let _ = answer.send(Ok(()));
+            let _ = reply_tx.send(Ok(()));
         }
     }
 
     fn freeze(&mut self) {
         let segments = self.shared.segments.all();
-        let frozen = Frozen {
+        let frozen = FlushTask {
             end: self.log.end(),
             segments: segments
                 .iter()
@@ -506,56 +534,56 @@ impl Committer {
                     id: segment.id,
                     live: segment.live.load(Ordering::Relaxed),
                     used: segment.used.load(Ordering::Relaxed),
-                    last: segment.last.load(Ordering::Relaxed),
+                    last_batch: segment.last_batch.load(Ordering::Relaxed),
                 })
                 .collect(),
-            highest: (0..Slot::COUNT)
-                .zip(&self.highest)
-                .filter(|(_, order)| **order > Order::ZERO)
-                .map(|(slot, order)| (Slot::new(slot), *order))
+            max_seq: (0..Slot::COUNT)
+                .zip(&self.max_seq)
+                .filter(|(_, seq)| **seq > SequenceNumber::ZERO)
+                .map(|(slot, seq)| (Slot::new(slot), *seq))
                 .collect(),
         };
-        self.since_freeze = 0;
+        self.bytes_since_freeze = 0;
         // The list of what to flush and the tree's tables change together: the flusher takes the
         // list's lock first, too.
-        self.shared.chores.add(|chores| {
+        self.shared.tasks.update(|tasks| {
             let mut tree = self.shared.tree.write();
             let mut next = Tree::clone(&tree);
             next.frozen.insert(0, Arc::clone(&next.active));
-            next.active = Table::new(RwLock::new(Memtable::default()));
+            next.active = SharedMemtable::new(RwLock::new(Memtable::default()));
             *tree = Arc::new(next);
-            chores.frozen.push_back(frozen);
+            tasks.frozen.push_back(frozen);
         });
     }
 
     /// Holds commits back while tables pile up, so that memory stays bounded; not where they
     /// cannot be flushed for want of space.
     fn wait_for_flush(&self) {
-        let moment = std::time::Duration::from_millis(100);
+        let poll_interval = std::time::Duration::from_millis(100);
         let health = &self.shared.health;
         while self
             .shared
-            .chores
-            .look(|chores| chores.frozen.len() > FROZEN_MAX && !chores.stop)
+            .tasks
+            .with_state(|tasks| tasks.frozen.len() > MAX_FROZEN_MEMTABLES && !tasks.stop)
             && !health.is_full()
             && health.check_write().is_ok()
         {
-            let few = |chores: &super::shared::ChoreState| {
-                chores.frozen.len() <= FROZEN_MAX || chores.stop
+            let can_resume = |tasks: &super::shared::TaskState| {
+                tasks.frozen.len() <= MAX_FROZEN_MEMTABLES || tasks.stop
             };
-            self.shared.chores.wait(Some(moment), few);
+            self.shared.tasks.wait(Some(poll_interval), can_resume);
         }
     }
 }
 
 impl Waiter {
-    fn answer(self, result: Result<(), Error>, position: u64) {
+    fn reply(self, result: Result<(), Error>, position: u64) {
         // Whoever asked may have stopped waiting.
         let _ = match self {
-            Self::Commit(answer) => answer
+            Self::Commit(reply_tx) => reply_tx
                 .send(result.map(|()| Committed { position }))
                 .is_err(),
-            Self::Unit(answer) => answer.send(result).is_err(),
+            Self::Unit(reply_tx) => reply_tx.send(result).is_err(),
         };
     }
 }

@@ -13,54 +13,55 @@ use rustix::fs::FallocateFlags;
 use super::batch::{self, ALIGN, HEADER_LEN};
 use super::segment::file_name;
 use super::tests::{
-    commit, formatted, identity, opened, put, register, runtime, sequences, settle, try_rows, want,
+    commit, formatted_dir, identity, mark_committed, open_drive, put, read_selected, runtime,
+    sequences, test_key, try_records,
 };
-use super::{LocalDrive, Options, Standing};
-use crate::contract::{Discard, Drive, Error, Status, Want};
-use crate::files::Scratch;
-use crate::sealing::tests::secret;
+use super::{LocalDrive, Options, RebuildState};
+use crate::api::{Discard, Drive, Error, Status, VersionSelector};
+use crate::encryption::tests::secret;
+use crate::files::TempDir;
 
-fn segment(scratch: &Scratch, id: u64) -> PathBuf {
-    scratch.path().join("index/log").join(file_name(id))
+fn segment_path(dir: &TempDir, id: u64) -> PathBuf {
+    dir.path().join("index/log").join(file_name(id))
 }
 
 /// Where each batch of the first segment begins and ends.
-fn batches(path: &Path) -> Vec<(usize, usize)> {
+fn batch_ranges(path: &Path) -> Vec<(usize, usize)> {
     let bytes = fs::read(path).unwrap();
     let mut found = Vec::new();
-    let mut at = ALIGN;
-    while let Some(batch) = batch::open(&bytes[at..]) {
+    let mut pos = ALIGN;
+    while let Some(batch) = batch::decode(&bytes[pos..]) {
         let len = batch.header.len as usize;
-        found.push((at, at + len));
-        at += len;
+        found.push((pos, pos + len));
+        pos += len;
     }
     found
 }
 
 /// A drive with one batch a key, `key 1` to `key 5`, stopped without a flush.
-fn five_batches() -> (Scratch, PathBuf, Vec<(usize, usize)>) {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn five_batches() -> (TempDir, PathBuf, Vec<(usize, usize)>) {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         for sequence in 1..=5 {
             put(&drive, &format!("key {sequence}"), sequence, 50).await;
         }
     });
     drop(drive);
-    let log = segment(&scratch, 1);
-    let found = batches(&log);
+    let log = segment_path(&dir, 1);
+    let found = batch_ranges(&log);
     assert_eq!(found.len(), 5);
-    (scratch, log, found)
+    (dir, log, found)
 }
 
 /// Files of an index: their bytes but for the zeros at the end, and their lengths.
-type Kept = BTreeMap<PathBuf, (Vec<u8>, u64)>;
+type IndexBackup = BTreeMap<PathBuf, (Vec<u8>, u64)>;
 
 /// A log is put back as it was.
-fn restore(scratch: &Scratch, kept: &Kept) {
-    let index = scratch.path().join("index");
+fn restore(dir: &TempDir, backup: &IndexBackup) {
+    let index = dir.path().join("index");
     fs::remove_dir_all(&index).unwrap();
-    for (path, (bytes, len)) in kept {
+    for (path, (bytes, len)) in backup {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         let file = fs::File::create(path).unwrap();
         file.write_all_at(bytes, 0).unwrap();
@@ -69,12 +70,9 @@ fn restore(scratch: &Scratch, kept: &Kept) {
     fs::create_dir_all(index.join("runs")).unwrap();
 }
 
-fn keep(scratch: &Scratch) -> Kept {
-    let index = scratch.path().join("index");
-    let found = scratch
-        .listing()
-        .into_iter()
-        .map(|name| scratch.path().join(name));
+fn back_up(dir: &TempDir) -> IndexBackup {
+    let index = dir.path().join("index");
+    let found = dir.listing().into_iter().map(|name| dir.path().join(name));
     let files = found.filter(|path| path.starts_with(&index) && path.is_file());
     files
         .map(|path| {
@@ -92,8 +90,8 @@ fn keep(scratch: &Scratch) -> Kept {
 }
 
 #[test]
-fn a_torn_last_batch_is_cut_wherever_it_was_torn() {
-    let (scratch, log, found) = five_batches();
+fn torn_last_batch_is_discarded_at_any_offset() {
+    let (dir, log, found) = five_batches();
     let (from, to) = found[4];
     let bytes = fs::read(&log).unwrap();
     let cuts = (from..from + HEADER_LEN + 400)
@@ -102,16 +100,16 @@ fn a_torn_last_batch_is_cut_wherever_it_was_torn() {
     for cut in cuts {
         let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
         file.write_all_at(&vec![0; to - cut], cut as u64).unwrap();
-        let drive = opened(scratch.path());
+        let drive = open_drive(dir.path());
         assert_eq!(drive.status(), Status::Online, "cut at {cut}");
         runtime().block_on(async {
             assert_eq!(sequences(&drive, "key 4").await, [4]);
             // Zeros at the end of the batch are padding: then it is whole.
             let last = sequences(&drive, "key 5").await;
-            let whole = bytes[cut..to].iter().all(|byte| *byte == 0);
-            assert_eq!(last.is_empty(), !whole, "cut at {cut}");
-            if !whole {
-                assert_eq!(drive.positions().0, 4);
+            let is_intact = bytes[cut..to].iter().all(|byte| *byte == 0);
+            assert_eq!(last.is_empty(), !is_intact, "cut at {cut}");
+            if !is_intact {
+                assert_eq!(drive.log_positions().0, 4);
                 put(&drive, "key 5", 5, 50).await;
             }
         });
@@ -122,11 +120,11 @@ fn a_torn_last_batch_is_cut_wherever_it_was_torn() {
 }
 
 #[test]
-fn a_flipped_byte_before_a_later_batch_is_damage() {
-    let (scratch, log, found) = five_batches();
-    let kept = keep(&scratch);
+fn corruption_before_later_batch_requires_rebuild() {
+    let (dir, log, found) = five_batches();
+    let backup = back_up(&dir);
     for (number, (from, to)) in found.iter().enumerate().take(4) {
-        for at in (*from..*from + HEADER_LEN + 420)
+        for pos in (*from..*from + HEADER_LEN + 420)
             .step_by(11)
             .chain([to - 1])
         {
@@ -136,52 +134,60 @@ fn a_flipped_byte_before_a_later_batch_is_damage() {
                 .open(&log)
                 .unwrap();
             let mut byte = [0];
-            file.read_exact_at(&mut byte, at as u64).unwrap();
-            file.write_all_at(&[byte[0] ^ 0x20], at as u64).unwrap();
-            let drive = opened(scratch.path());
-            assert_eq!(drive.status(), Status::Joining, "batch {number}, byte {at}");
+            file.read_exact_at(&mut byte, pos as u64).unwrap();
+            file.write_all_at(&[byte[0] ^ 0x20], pos as u64).unwrap();
+            let drive = open_drive(dir.path());
+            assert_eq!(
+                drive.status(),
+                Status::Rebuilding,
+                "batch {number}, byte {pos}"
+            );
             runtime().block_on(async {
                 for key in 1..=5u64 {
-                    let rows = sequences(&drive, &format!("key {key}")).await;
+                    let records = sequences(&drive, &format!("key {key}")).await;
                     let lost = key == number as u64 + 1;
-                    assert_eq!(rows.is_empty(), lost, "key {key}, byte {at}");
+                    assert_eq!(records.is_empty(), lost, "key {key}, byte {pos}");
                 }
             });
             drop(drive);
-            assert_eq!(opened(scratch.path()).status(), Status::Joining, "for good");
-            restore(&scratch, &kept);
+            assert_eq!(
+                open_drive(dir.path()).status(),
+                Status::Rebuilding,
+                "for good"
+            );
+            restore(&dir, &backup);
         }
     }
 }
 
 /// Fails if the search for a later batch ends at a hole.
 #[test]
-fn a_batch_behind_a_hole_is_found() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn replay_finds_batch_after_hole() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         put(&drive, "long", 1, 5 << 20).await;
         put(&drive, "behind", 2, 50).await;
     });
     drop(drive);
-    let log = segment(&scratch, 1);
-    let (from, to) = batches(&log)[0];
+    let log = segment_path(&dir, 1);
+    let (from, to) = batch_ranges(&log)[0];
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
     let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     rustix::fs::fallocate(&file, punch, from as u64, (to - from) as u64).unwrap();
-    let drive = opened(scratch.path());
-    assert_eq!(drive.status(), Status::Joining);
+    let drive = open_drive(dir.path());
+    assert_eq!(drive.status(), Status::Rebuilding);
     runtime().block_on(async { assert_eq!(sequences(&drive, "behind").await, [2]) });
 }
 
 /// Fails if a header that was damaged once is met again, or takes the rows of its segment along.
 #[test]
-fn a_damaged_header_is_left_behind_and_the_rows_of_its_segment_are_read_on() {
+fn damaged_segment_header_is_reported_once_and_keeps_records() {
     for id in 1..=3 {
-        let scratch = formatted();
-        let drive = opened(scratch.path());
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
         runtime().block_on(async { put(&drive, "flushed", 1, 50).await });
-        let log = segment(&scratch, id);
+        let log = segment_path(&dir, id);
         // The last spare is made by the flusher, in its own time.
         let since = Instant::now();
         while !log.exists() && since.elapsed() < Duration::from_secs(30) {
@@ -191,15 +197,15 @@ fn a_damaged_header_is_left_behind_and_the_rows_of_its_segment_are_read_on() {
         drop(drive);
         let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
         file.write_all_at(&[9], 30).unwrap();
-        let drive = opened(scratch.path());
-        assert_eq!(drive.status(), Status::Joining, "segment {id}");
+        let drive = open_drive(dir.path());
+        assert_eq!(drive.status(), Status::Rebuilding, "segment {id}");
         runtime().block_on(async {
             assert_eq!(sequences(&drive, "flushed").await, [1], "segment {id}");
             put(&drive, "new", 2, 50).await;
-            drive.set_standing(Standing::Voting).await.unwrap();
+            drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
         });
         drop(drive);
-        let drive = opened(scratch.path());
+        let drive = open_drive(dir.path());
         assert_eq!(drive.status(), Status::Online, "segment {id}, again");
         runtime().block_on(async {
             assert_eq!(sequences(&drive, "flushed").await, [1], "segment {id}");
@@ -209,16 +215,16 @@ fn a_damaged_header_is_left_behind_and_the_rows_of_its_segment_are_read_on() {
 }
 
 #[test]
-fn a_lost_segment_or_manifest_is_damage() {
-    let (scratch, log, _) = five_batches();
-    let kept = keep(&scratch);
+fn lost_segment_or_manifest_requires_rebuild() {
+    let (dir, log, _) = five_batches();
+    let backup = back_up(&dir);
     let manifests = || -> Vec<PathBuf> {
-        let names = fs::read_dir(scratch.path().join("index")).unwrap();
+        let names = fs::read_dir(dir.path().join("index")).unwrap();
         let paths = names.map(|entry| entry.unwrap().path());
         paths.filter(|path| path.is_file()).collect()
     };
     type Change<'c> = &'c dyn Fn();
-    let ways: [Change<'_>; 5] = [
+    let cases: [Change<'_>; 5] = [
         &|| fs::remove_file(&log).unwrap(),
         &|| fs::write(&log, b"").unwrap(),
         &|| {
@@ -236,48 +242,48 @@ fn a_lost_segment_or_manifest_is_damage() {
             file.write_all_at(&[9], 30).unwrap();
         },
     ];
-    for (way, damage) in ways.iter().enumerate() {
+    for (case, damage) in cases.iter().enumerate() {
         damage();
-        let drive = opened(scratch.path());
-        assert_eq!(drive.status(), Status::Joining, "way {way}");
+        let drive = open_drive(dir.path());
+        assert_eq!(drive.status(), Status::Rebuilding, "way {case}");
         runtime().block_on(async { put(&drive, "new", 9, 10).await });
         drop(drive);
-        let drive = opened(scratch.path());
+        let drive = open_drive(dir.path());
         runtime().block_on(async { assert_eq!(sequences(&drive, "new").await, [9]) });
         drop(drive);
-        restore(&scratch, &kept);
+        restore(&dir, &backup);
     }
-    assert_eq!(opened(scratch.path()).status(), Status::Online);
+    assert_eq!(open_drive(dir.path()).status(), Status::Online);
 }
 
 #[test]
-fn a_flip_in_a_row_that_was_flushed_is_seen_and_healed() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn corrupt_flushed_record_is_detected_and_healed() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         put(&drive, "a", 1, 50).await;
         put(&drive, "b", 2, 50).await;
     });
     drive.close();
     drop(drive);
-    let log = segment(&scratch, 1);
-    let (from, _) = batches(&log)[0];
+    let log = segment_path(&dir, 1);
+    let (from, _) = batch_ranges(&log)[0];
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
     // In the row's register, or its head if a fence comes first.
-    let at = from + batch::HEADER_LEN + 170;
-    let flipped = fs::read(&log).unwrap()[at] ^ 1;
-    file.write_all_at(&[flipped], at as u64).unwrap();
-    let drive = opened(scratch.path());
+    let target = from + batch::HEADER_LEN + 170;
+    let flipped = fs::read(&log).unwrap()[target] ^ 1;
+    file.write_all_at(&[flipped], target as u64).unwrap();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         assert_eq!(drive.status(), Status::Online);
-        let rows = try_rows(&drive, "a").await.unwrap();
-        assert_eq!(rows.len(), 1, "the index knows of it");
-        assert_eq!((&rows[0].row, &rows[0].inline), (&None, &None));
-        let at = rows[0].head.order;
-        let alone = want(&drive, "a", Want::Exact(at, at)).await;
-        assert_eq!(alone, Err(Error::Corrupt("row has a wrong hash")));
-        let newest = want(&drive, "a", Want::Latest).await;
-        assert_eq!(newest, alone);
+        let records = try_records(&drive, "a").await.unwrap();
+        assert_eq!(records.len(), 1, "the index knows of it");
+        assert_eq!((&records[0].record, &records[0].inline), (&None, &None));
+        let target = records[0].header.seq;
+        let exact = read_selected(&drive, "a", VersionSelector::Exact(target, target)).await;
+        assert_eq!(exact, Err(Error::Corrupt("row has a wrong hash")));
+        let newest = read_selected(&drive, "a", VersionSelector::Latest).await;
+        assert_eq!(newest, exact);
         assert_eq!(sequences(&drive, "b").await, [2]);
         assert_eq!(drive.stats().corrupt_reads, 3);
         put(&drive, "a", 1, 50).await;
@@ -288,7 +294,7 @@ fn a_flip_in_a_row_that_was_flushed_is_seen_and_healed() {
 #[derive(Debug, Clone)]
 enum Step {
     Put { key: u8, len: u16 },
-    Settle,
+    MarkCommitted,
     Reopen,
     Close,
     Flush,
@@ -297,7 +303,7 @@ enum Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         20 => (0..40u8, any::<u16>()).prop_map(|(key, len)| Step::Put { key, len }),
-        3 => Just(Step::Settle),
+        3 => Just(Step::MarkCommitted),
         1 => prop_oneof![Just(Step::Reopen), Just(Step::Close), Just(Step::Flush)],
     ];
     prop::collection::vec(step, 1..120)
@@ -305,7 +311,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Overwrites, settles and restarts at random: each key shows its last put, whole.
 #[test]
-fn any_history_of_restarts_and_flushes_keeps_the_newest() {
+fn newest_write_survives_random_restarts_and_flushes() {
     let config = Config {
         cases: 24,
         failure_persistence: None,
@@ -313,8 +319,8 @@ fn any_history_of_restarts_and_flushes_keeps_the_newest() {
     };
     let runtime = runtime();
     let run = |history: Vec<Step>| {
-        let scratch = formatted();
-        let mut drive = opened(scratch.path());
+        let dir = formatted_dir();
+        let mut drive = open_drive(dir.path());
         let mut newest = BTreeMap::new();
         for (sequence, step) in (1u64..).zip(history) {
             match step {
@@ -323,15 +329,15 @@ fn any_history_of_restarts_and_flushes_keeps_the_newest() {
                     runtime.block_on(put(&drive, &key, sequence, usize::from(len)));
                     newest.insert(key, sequence);
                 }
-                Step::Settle => settle(&drive, sequence),
+                Step::MarkCommitted => mark_committed(&drive, sequence),
                 Step::Reopen => {
                     drop(drive);
-                    drive = opened(scratch.path());
+                    drive = open_drive(dir.path());
                 }
                 Step::Close => {
                     drive.close();
                     drop(drive);
-                    drive = opened(scratch.path());
+                    drive = open_drive(dir.path());
                 }
                 Step::Flush => drive.flush(),
             }
@@ -349,9 +355,9 @@ fn any_history_of_restarts_and_flushes_keeps_the_newest() {
 
 /// Overwrites far beyond the log's live size: segments are collected, and nothing live is lost.
 #[test]
-fn overwrites_give_their_space_back() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn gc_reclaims_overwritten_records() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     let runtime = runtime();
     let mut newest = BTreeMap::new();
     // Ten keys stay as they are, spread over the first segment.
@@ -363,7 +369,7 @@ fn overwrites_give_their_space_back() {
             };
             put(&drive, &key, sequence, len).await;
             newest.insert(key, sequence);
-            settle(&drive, sequence);
+            mark_committed(&drive, sequence);
         }
     });
     // Nothing is given up before the one but last manifest can do without.
@@ -371,7 +377,7 @@ fn overwrites_give_their_space_back() {
         drive.flush();
         runtime.block_on(put(&drive, "more", 5000, 10));
     }
-    drive.tidy();
+    drive.compact();
     let stats = drive.stats();
     assert!(stats.log_bytes <= 256 << 20, "{stats:?} after 400 MB");
     let check = |drive: &LocalDrive| {
@@ -383,14 +389,14 @@ fn overwrites_give_their_space_back() {
     };
     check(&drive);
     drop(drive);
-    check(&opened(scratch.path()));
+    check(&open_drive(dir.path()));
 }
 
 /// Fails if one flip keeps a whole segment's space for ever, or takes a row that is still good.
 #[test]
-fn a_damaged_segment_is_collected_once_what_was_damaged_is_healed() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn damaged_segment_is_collected_after_heal() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     let runtime = runtime();
     runtime.block_on(async {
         for sequence in 1..=200 {
@@ -399,12 +405,12 @@ fn a_damaged_segment_is_collected_once_what_was_damaged_is_healed() {
                 _ => ("key".to_owned(), 100_000),
             };
             put(&drive, &key, sequence, len).await;
-            settle(&drive, sequence);
+            mark_committed(&drive, sequence);
         }
     });
-    let log = segment(&scratch, 1);
+    let log = segment_path(&dir, 1);
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
-    let (from, _) = batches(&log)[0];
+    let (from, _) = batch_ranges(&log)[0];
     // In the row, which is then damaged too.
     file.write_all_at(&[9], from as u64 + HEADER_LEN as u64 + 100)
         .unwrap();
@@ -412,13 +418,13 @@ fn a_damaged_segment_is_collected_once_what_was_damaged_is_healed() {
         drive.flush();
         runtime.block_on(put(&drive, "more", 5000, 10));
     }
-    drive.tidy();
+    drive.compact();
     assert!(log.exists(), "a row in it is damaged");
     runtime.block_on(async {
         assert_eq!(sequences(&drive, "stays 2").await, [2]);
         put(&drive, "stays 1", 1, 5_000).await;
     });
-    drive.tidy();
+    drive.compact();
     assert!(!log.exists(), "nothing in it is needed");
     runtime.block_on(async {
         assert_eq!(sequences(&drive, "stays 1").await, [1]);
@@ -427,19 +433,19 @@ fn a_damaged_segment_is_collected_once_what_was_damaged_is_healed() {
 }
 
 #[test]
-fn a_damaged_drive_is_rebuilt_and_votes_again() {
-    let (scratch, log, found) = five_batches();
+fn rebuilt_drive_is_online_after_restart() {
+    let (dir, log, found) = five_batches();
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
     file.write_all_at(&[0xff; 8], found[1].0 as u64 + 300)
         .unwrap();
-    let drive = opened(scratch.path());
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         let again = commit("key 2", 2, 50);
         drive.commit(again).await.unwrap();
-        drive.set_standing(Standing::Voting).await.unwrap();
+        drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
     });
     drop(drive);
-    let drive = LocalDrive::open(scratch.path(), &identity(), &Options::new(secret())).unwrap();
+    let drive = LocalDrive::open(dir.path(), &identity(), &Options::new(secret())).unwrap();
     // The damaged batch lies before the manifest that was written when it was found.
     assert_eq!(drive.status(), Status::Online);
     runtime().block_on(async { assert_eq!(sequences(&drive, "key 2").await, [2]) });
@@ -447,18 +453,22 @@ fn a_damaged_drive_is_rebuilt_and_votes_again() {
 
 /// Fails if the log goes on where the drive thinks it ends: then it is behind for ever.
 #[test]
-fn a_drive_behind_what_its_peers_remember_joins_and_catches_up() {
-    let (scratch, _, _) = five_batches();
-    let at = |position| {
+fn drive_behind_peer_position_rebuilds_and_skips_ahead() {
+    let (dir, _, _) = five_batches();
+    let open_expecting = |expected_position| {
         let options = Options {
-            position,
+            expected_position,
             ..Options::new(secret())
         };
-        LocalDrive::open(scratch.path(), &identity(), &options).unwrap()
+        LocalDrive::open(dir.path(), &identity(), &options).unwrap()
     };
-    assert_eq!(at(5).status(), Status::Online, "all that they remember");
-    let drive = at(9);
-    assert_eq!(drive.status(), Status::Joining);
+    assert_eq!(
+        open_expecting(5).status(),
+        Status::Online,
+        "all that they remember"
+    );
+    let drive = open_expecting(9);
+    assert_eq!(drive.status(), Status::Rebuilding);
     runtime().block_on(async {
         assert_eq!(
             sequences(&drive, "key 3").await,
@@ -466,10 +476,10 @@ fn a_drive_behind_what_its_peers_remember_joins_and_catches_up() {
             "nothing is thrown away"
         );
         assert!(put(&drive, "key 6", 6, 50).await.position > 9);
-        drive.set_standing(Standing::Voting).await.unwrap();
+        drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
     });
     drop(drive);
-    let drive = at(9);
+    let drive = open_expecting(9);
     assert_eq!(drive.status(), Status::Online);
     runtime().block_on(async { assert_eq!(sequences(&drive, "key 6").await, [6]) });
 }
@@ -485,13 +495,13 @@ async fn put_600(drive: &LocalDrive) {
     }
 }
 
-fn runs(scratch: &Scratch) -> BTreeSet<PathBuf> {
-    let found = fs::read_dir(scratch.path().join("index/runs")).unwrap();
+fn runs(dir: &TempDir) -> BTreeSet<PathBuf> {
+    let found = fs::read_dir(dir.path().join("index/runs")).unwrap();
     found.map(|entry| entry.unwrap().path()).collect()
 }
 
 /// Damages the first block of a run.
-fn damage(run: &Path) {
+fn corrupt_first_block(run: &Path) {
     let file = fs::OpenOptions::new().write(true).open(run).unwrap();
     file.write_all_at(b"X", 2000).unwrap();
 }
@@ -500,24 +510,24 @@ fn damage(run: &Path) {
 /// and that block, and what comes again is read again. Fails without the salvage: the block stays
 /// and every read that meets it fails.
 #[test]
-fn a_damaged_block_of_a_run_is_given_up_and_filled_again() {
-    let scratch = formatted();
-    let (drive, runtime) = (opened(scratch.path()), runtime());
+fn damaged_index_block_is_discarded_and_rebuilt() {
+    let dir = formatted_dir();
+    let (drive, runtime) = (open_drive(dir.path()), runtime());
     runtime.block_on(put_600(&drive));
     drive.flush();
-    damage(runs(&scratch).first().unwrap());
+    corrupt_first_block(runs(&dir).first().unwrap());
     runtime.block_on(async {
         let mut reads = 1..=600;
         let damaged = loop {
             let number = reads.next().expect("no read met the damage");
-            if try_rows(&drive, &key(number)).await.is_err() {
+            if try_records(&drive, &key(number)).await.is_err() {
                 break number;
             }
         };
-        while try_rows(&drive, &key(damaged)).await.is_err() {
+        while try_records(&drive, &key(damaged)).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
-        assert_eq!(drive.status(), Status::Joining);
+        assert_eq!(drive.status(), Status::Rebuilding);
         let mut lost = 0;
         for number in 1..=600 {
             lost += u64::from(sequences(&drive, &key(number)).await.is_empty());
@@ -525,49 +535,49 @@ fn a_damaged_block_of_a_run_is_given_up_and_filled_again() {
             assert_eq!(sequences(&drive, &key(number)).await, [number]);
         }
         assert!((1..600).contains(&lost), "{lost} in one block");
-        assert!(drive.set_standing(Standing::Voting).await.is_err());
-        drive.note_admission();
-        drive.set_standing(Standing::Voting).await.unwrap();
+        assert!(drive.set_rebuild_state(RebuildState::InSync).await.is_err());
+        drive.record_admission();
+        drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
     });
     drop(drive);
-    let drive = opened(scratch.path());
+    let drive = open_drive(dir.path());
     assert_eq!(drive.status(), Status::Online);
     runtime.block_on(async { assert_eq!(sequences(&drive, &key(1)).await, [1]) });
 }
 
 /// Fails if what lies below a damaged block comes back: here it held that all is gone.
 #[test]
-fn what_a_damaged_block_hid_stays_hidden() {
-    let scratch = formatted();
-    let (drive, runtime) = (opened(scratch.path()), runtime());
+fn deleted_keys_stay_deleted_after_salvage() {
+    let dir = formatted_dir();
+    let (drive, runtime) = (open_drive(dir.path()), runtime());
     runtime.block_on(put_600(&drive));
     drive.flush();
-    let first = runs(&scratch);
+    let first = runs(&dir);
     runtime.block_on(async {
         for number in 1..=599 {
-            let rows = try_rows(&drive, &key(number)).await.unwrap();
-            let gone = Discard {
+            let records = try_records(&drive, &key(number)).await.unwrap();
+            let discard = Discard {
                 fence: commit("key", 1, 0).fence,
-                register: register(&key(number)),
-                rows: rows
+                record_key: test_key(&key(number)),
+                records: records
                     .iter()
-                    .map(|row| (row.head.born, row.head.order))
+                    .map(|record| (record.header.created_seq, record.header.seq))
                     .collect(),
                 keep: [].into(),
             };
-            drive.discard(gone).await.unwrap();
+            drive.discard(discard).await.unwrap();
         }
     });
     drive.flush();
-    damage(runs(&scratch).difference(&first).next().unwrap());
+    corrupt_first_block(runs(&dir).difference(&first).next().unwrap());
     runtime.block_on(async {
-        while try_rows(&drive, &key(1)).await.is_err() {
+        while try_records(&drive, &key(1)).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
-        assert_eq!(drive.status(), Status::Joining);
+        assert_eq!(drive.status(), Status::Rebuilding);
         for number in 1..=599 {
-            let found = try_rows(&drive, &key(number)).await;
-            assert_eq!(found.map(|rows| rows.len()), Ok(0), "{number}");
+            let found = try_records(&drive, &key(number)).await;
+            assert_eq!(found.map(|records| records.len()), Ok(0), "{number}");
         }
         assert_eq!(
             sequences(&drive, &key(600)).await,
@@ -580,14 +590,14 @@ fn what_a_damaged_block_hid_stays_hidden() {
 /// Fails if the collector takes the segment that the log ends in for one that holds nothing: what
 /// is written next lies in a segment that is gone.
 #[test]
-fn the_segment_that_the_log_ends_in_is_never_collected() {
-    let scratch = formatted();
+fn active_segment_is_never_collected() {
+    let dir = formatted_dir();
     let options = Options {
-        position: 9,
+        expected_position: 9,
         ..Options::new(secret())
     };
-    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
-    drive.tidy();
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
+    drive.compact();
     runtime().block_on(async {
         put(&drive, "a", 1, 50).await;
         assert_eq!(sequences(&drive, "a").await, [1]);

@@ -5,114 +5,120 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::keeper::Keeper;
+use super::checkpoint::Checkpointer;
 use super::queue::{Force, Job};
-use super::segment::SPARES;
-use super::shared::ChoreState;
-use crate::contract::Error;
-use crate::fault::from_io;
+use super::segment::TARGET_SPARES;
+use super::shared::TaskState;
+use crate::api::Error;
+use crate::os_error::from_io;
 
 /// A table with something in it is flushed after this long without a full one.
-const IDLE: Duration = Duration::from_secs(5);
+const IDLE_FLUSH_DELAY: Duration = Duration::from_secs(5);
 /// What was told is durable after this long at the latest.
-const LAZY: Duration = Duration::from_secs(1);
+const WATERMARK_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// A drive is full when less than a segment is free, or this part of the disk if that is less.
-const SPACE_PART: u64 = 50;
+const MIN_FREE_DIVISOR: u64 = 50;
 /// Or when so few files can be made.
-const INODES_MIN: u64 = 64;
+const MIN_FREE_INODES: u64 = 64;
 /// How long an idle drive sleeps between checks: other programs can fill or remount its disk.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a full or hung drive is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the drive closes.
-pub(super) fn run(keeper: &Arc<Keeper>) {
-    let shared = &keeper.shared;
+pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
+    let shared = &checkpointer.shared;
     let mut active_since: Option<(Instant, u64)> = None;
     loop {
-        if !shared.chores.look(|chores| is_busy(chores)) && !shared.health.is_full() {
-            shared.chores.wait(Some(IDLE_CHECK_INTERVAL), |chores| {
-                is_due(chores) || is_busy(chores)
+        if !shared.tasks.with_state(|tasks| has_periodic_work(tasks)) && !shared.health.is_full() {
+            shared.tasks.wait(Some(IDLE_CHECK_INTERVAL), |tasks| {
+                has_urgent_work(tasks) || has_periodic_work(tasks)
             });
         }
-        shared.chores.wait(Some(LAZY), is_due);
-        if shared.chores.look(|chores| chores.stop) {
+        shared
+            .tasks
+            .wait(Some(WATERMARK_SYNC_INTERVAL), has_urgent_work);
+        if shared.tasks.with_state(|tasks| tasks.stop) {
             return;
         }
-        let prepared = prepare_spares(keeper);
-        if !flush_all(keeper) || !prepared {
+        let prepared = prepare_spares(checkpointer);
+        if !flush_all(checkpointer) || !prepared {
             // Full, most likely: others may make space meanwhile. What can be written may be all that it takes.
-            shared.chores.wait(Some(RETRY), |chores| {
-                let more = chores.manifest_due || !chores.frozen.is_empty();
-                chores.stop || !chores.stuck && more
+            shared.tasks.wait(Some(RETRY_INTERVAL), |tasks| {
+                let has_work = tasks.manifest_due || !tasks.frozen.is_empty();
+                tasks.stop || !tasks.flush_failed && has_work
             });
         }
-        check_disk(keeper);
-        fill_spares(keeper);
+        check_disk(checkpointer);
+        zero_fill_spares(checkpointer);
         if shared
-            .chores
-            .look(|chores| std::mem::take(&mut chores.told))
+            .tasks
+            .with_state(|tasks| std::mem::take(&mut tasks.watermarks_pending))
         {
-            let (answer, _) = oneshot::channel();
-            shared.queue.push(Job::Sync(Force::No, answer));
+            let (reply_tx, _) = oneshot::channel();
+            shared.queue.push(Job::Sync(Force::No, reply_tx));
         }
         if shared
-            .chores
-            .look(|chores| std::mem::take(&mut chores.doubted))
+            .tasks
+            .with_state(|tasks| std::mem::take(&mut tasks.probe_due))
         {
             // One that takes no writes either is out of service, and not full of damage.
-            let (answer, _) = oneshot::channel();
-            shared.queue.push(Job::Sync(Force::Yes, answer));
+            let (reply_tx, _) = oneshot::channel();
+            shared.queue.push(Job::Sync(Force::Yes, reply_tx));
         }
-        if shared.chores.look(|chores| chores.hung) {
-            probe(keeper);
+        if shared.tasks.with_state(|tasks| tasks.hung) {
+            probe_hung_drive(checkpointer);
         }
-        freeze_if_idle(keeper, &mut active_since);
+        freeze_if_idle(checkpointer, &mut active_since);
     }
 }
 
 /// Whether there is something to look after from time to time.
-fn is_busy(chores: &ChoreState) -> bool {
-    chores.active || chores.told || chores.hung || chores.doubted
+fn has_periodic_work(tasks: &TaskState) -> bool {
+    tasks.memtable_dirty || tasks.watermarks_pending || tasks.hung || tasks.probe_due
 }
 
-fn is_due(chores: &ChoreState) -> bool {
-    chores.stop || chores.manifest_due || chores.segments_changed || !chores.frozen.is_empty()
+fn has_urgent_work(tasks: &TaskState) -> bool {
+    tasks.stop || tasks.manifest_due || tasks.segments_changed || !tasks.frozen.is_empty()
 }
 
 /// Writes every frozen table to a run; `false` if that failed.
-pub(super) fn flush_all(keeper: &Keeper) -> bool {
-    let chores = &keeper.shared.chores;
+pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
+    let tasks = &checkpointer.shared.tasks;
     let mut flushed = Ok(());
-    while flushed.is_ok() && chores.look(|chores| !chores.frozen.is_empty()) {
-        flushed = keeper.reserve.lend(|| flush_one(keeper));
+    while flushed.is_ok() && tasks.with_state(|tasks| !tasks.frozen.is_empty()) {
+        flushed = checkpointer
+            .reserve
+            .retry_if_full(|| flush_one(checkpointer));
     }
-    if flushed.is_ok() && chores.look(|chores| chores.manifest_due) {
-        flushed = keeper.reserve.lend(|| keeper.update(|_| {}));
-        chores.add(|chores| {
-            chores.manifest_due = flushed.is_err();
-            chores.tidy = true;
+    if flushed.is_ok() && tasks.with_state(|tasks| tasks.manifest_due) {
+        flushed = checkpointer
+            .reserve
+            .retry_if_full(|| checkpointer.update(|_| {}));
+        tasks.update(|tasks| {
+            tasks.manifest_due = flushed.is_err();
+            tasks.compaction_due = true;
         });
     }
-    chores.add(|chores| chores.stuck = flushed.is_err());
+    tasks.update(|tasks| tasks.flush_failed = flushed.is_err());
     if let Err(error) = &flushed {
-        keeper.report("flushing the index", error);
+        checkpointer.handle_error("flushing the index", error);
     }
     flushed.is_ok()
 }
 
 /// Writes the oldest frozen table to a run.
-fn flush_one(keeper: &Keeper) -> Result<(), Error> {
-    let shared = &keeper.shared;
+fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
+    let shared = &checkpointer.shared;
     let tree = shared.tree();
     let Some(table) = tree.frozen.last().cloned() else {
         return Ok(());
     };
-    let frozen = shared.chores.look(|chores| {
-        let frozen = chores.frozen.front()?;
-        Some((frozen.end, frozen.segments.clone(), frozen.highest.clone()))
+    let frozen = shared.tasks.with_state(|tasks| {
+        let frozen = tasks.frozen.front()?;
+        Some((frozen.end, frozen.segments.clone(), frozen.max_seq.clone()))
     });
-    let Some((end, segments, highest)) = frozen else {
+    let Some((end, segments, max_seq)) = frozen else {
         return Ok(());
     };
     let table = table.read();
@@ -120,8 +126,8 @@ fn flush_one(keeper: &Keeper) -> Result<(), Error> {
         None
     } else {
         shared.failpoints.hit("flush.before-run");
-        let (id, path) = keeper.new_run();
-        let written = keeper
+        let (id, path) = checkpointer.allocate_run();
+        let written = checkpointer
             .create_run(id, table.len() as u64)
             .and_then(|mut writer| {
                 table
@@ -129,20 +135,20 @@ fn flush_one(keeper: &Keeper) -> Result<(), Error> {
                     .try_for_each(|(key, value)| writer.add(key, value))?;
                 writer.finish()
             });
-        let opened = written.and_then(|meta| Ok((keeper.open_run(&path, &meta)?, meta)));
+        let opened = written.and_then(|meta| Ok((checkpointer.open_run(&path, &meta)?, meta)));
         if opened.is_err() {
             // What is left of it is removed at the next start if it cannot be now.
-            keeper.remove_run(id);
+            checkpointer.remove_run(id);
         }
         shared.failpoints.hit("flush.after-run");
         Some(opened?)
     };
     drop(table);
-    keeper.update(|update| {
+    checkpointer.update(|update| {
         let manifest = update.manifest();
         manifest.replay = end;
         manifest.segments = segments;
-        manifest.highest = highest;
+        manifest.max_seq = max_seq;
         if let Some((run, meta)) = run {
             manifest.runs.insert(0, meta);
             update.tree().runs.insert(0, run);
@@ -151,24 +157,26 @@ fn flush_one(keeper: &Keeper) -> Result<(), Error> {
     })?;
     // The tidier may have something to merge or to collect now. The next start begins behind
     // whatever was wrong at this one.
-    shared.chores.add(|chores| {
-        chores.tidy = true;
-        chores.damaged = false;
+    shared.tasks.update(|tasks| {
+        tasks.compaction_due = true;
+        tasks.damaged = false;
         // Where space is short, what the manifest before this one needs is given up at once.
-        chores.manifest_due |= shared.is_short();
+        tasks.manifest_due |= shared.is_low_on_space();
     });
     Ok(())
 }
 
 /// Keeps segments ready to be written to; `false` if there is no space for them.
-fn prepare_spares(keeper: &Keeper) -> bool {
-    let shared = &keeper.shared;
-    shared.chores.look(|chores| chores.segments_changed = false);
-    while shared.segments.spares() < SPARES {
-        if let Err(error) = shared.segments.prepare_new() {
-            keeper.report("preparing a segment", &from_io(&error));
+fn prepare_spares(checkpointer: &Checkpointer) -> bool {
+    let shared = &checkpointer.shared;
+    shared
+        .tasks
+        .with_state(|tasks| tasks.segments_changed = false);
+    while shared.segments.spare_count() < TARGET_SPARES {
+        if let Err(error) = shared.segments.create_spare() {
+            checkpointer.handle_error("preparing a segment", &from_io(&error));
             // Segments that hold little must give their space back.
-            shared.chores.add(|chores| chores.tidy = true);
+            shared.tasks.update(|tasks| tasks.compaction_due = true);
             return false;
         }
     }
@@ -176,10 +184,10 @@ fn prepare_spares(keeper: &Keeper) -> bool {
 }
 
 /// Fills prepared segments, until there is something else to do. That only makes syncs faster: the drive can do without.
-fn fill_spares(keeper: &Keeper) {
-    let shared = &keeper.shared;
-    while !shared.chores.look(|chores| is_due(chores)) {
-        match shared.segments.fill_step() {
+fn zero_fill_spares(checkpointer: &Checkpointer) {
+    let shared = &checkpointer.shared;
+    while !shared.tasks.with_state(|tasks| has_urgent_work(tasks)) {
+        match shared.segments.zero_fill_step() {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => return tracing::debug!(%error, "a segment is not filled"),
@@ -188,63 +196,73 @@ fn fill_spares(keeper: &Keeper) {
 }
 
 /// Notes whether there is space for new bytes, and whether the drive can be trusted to take them.
-pub(super) fn check_disk(keeper: &Keeper) {
-    let shared = &keeper.shared;
+pub(super) fn check_disk(checkpointer: &Checkpointer) {
+    let shared = &checkpointer.shared;
     if shared.shards.sync_failed() {
-        shared.health.kill("a shard file could not be synced");
+        shared
+            .health
+            .mark_failed("a shard file could not be synced");
     }
     if shared.root.is_read_only() == Ok(true) {
         shared.health.set_read_only();
     }
-    let Ok(space) = shared.measure() else {
+    let Ok(space) = shared.measure_space() else {
         return;
     };
-    let least = shared.segments.segment_len().min(space.total / SPACE_PART);
+    let min_free = shared
+        .segments
+        .segment_len()
+        .min(space.total / MIN_FREE_DIVISOR);
     let full = shared.health.is_full();
     // Twice as much must be free again before new bytes are welcome.
-    let enough =
-        space.free > if full { 2 * least } else { least } && space.inodes_free > INODES_MIN;
-    shared.health.set_full(!enough || shared.is_short());
+    let enough = space.free > if full { 2 * min_free } else { min_free }
+        && space.inodes_free > MIN_FREE_INODES;
+    shared.health.set_full(!enough || shared.is_low_on_space());
     shared.health.log_space(&space);
     // What was given up is set aside again before it is missed.
-    let lacking = keeper.reserve.lacking();
-    if lacking > 0
-        && space.free > 2 * least + lacking
-        && space.inodes_free > INODES_MIN
-        && let Err(error) = keeper.reserve.fill()
+    let missing_reserve = checkpointer.reserve.missing_bytes();
+    if missing_reserve > 0
+        && space.free > 2 * min_free + missing_reserve
+        && space.inodes_free > MIN_FREE_INODES
+        && let Err(error) = checkpointer.reserve.allocate()
     {
         tracing::warn!(%error, "no space was set aside");
     }
 }
 
 /// Finds out whether a hung drive answers again: a write, a sync and a read, or what is left of these.
-fn probe(keeper: &Keeper) {
-    let shared = &keeper.shared;
-    let (answer, answered) = oneshot::channel();
-    shared.queue.push(Job::Sync(Force::Yes, answer));
+fn probe_hung_drive(checkpointer: &Checkpointer) {
+    let shared = &checkpointer.shared;
+    let (reply_tx, reply_rx) = oneshot::channel();
+    shared.queue.push(Job::Sync(Force::Yes, reply_tx));
     let read_only = shared.health.is_read_only();
     // This thread may hang as long as the disk does: it has nothing better to do.
-    let wrote = answered.blocking_recv().is_ok_and(|result| result.is_ok());
-    if (wrote || read_only) && shared.root.still_itself().is_ok() && shared.measure().is_ok() {
-        shared.chores.look(|chores| chores.hung = false);
-        shared.health.revive();
+    let wrote = reply_rx.blocking_recv().is_ok_and(|result| result.is_ok());
+    if (wrote || read_only)
+        && shared.root.check_attached().is_ok()
+        && shared.measure_space().is_ok()
+    {
+        shared.tasks.with_state(|tasks| tasks.hung = false);
+        shared.health.clear_hung();
     }
 }
 
 /// Has a table that nobody adds to any more flushed, so that an idle drive holds little memory.
-fn freeze_if_idle(keeper: &Keeper, active_since: &mut Option<(Instant, u64)>) {
-    let shared = &keeper.shared;
-    if !shared.chores.look(|chores| chores.active) {
+fn freeze_if_idle(checkpointer: &Checkpointer, active_since: &mut Option<(Instant, u64)>) {
+    let shared = &checkpointer.shared;
+    if !shared.tasks.with_state(|tasks| tasks.memtable_dirty) {
         *active_since = None;
         return;
     }
-    let runs = keeper.runs().len() as u64;
+    let runs = checkpointer.runs().len() as u64;
     match active_since {
         Some((since, seen)) if *seen == runs => {
-            if since.elapsed() >= IDLE {
-                shared.chores.look(|chores| chores.active = false);
-                let (answer, _answered) = oneshot::channel();
-                shared.queue.push(Job::Freeze(answer));
+            if since.elapsed() >= IDLE_FLUSH_DELAY {
+                shared
+                    .tasks
+                    .with_state(|tasks| tasks.memtable_dirty = false);
+                let (reply_tx, _reply_rx) = oneshot::channel();
+                shared.queue.push(Job::Freeze(reply_tx));
                 *active_since = None;
             }
         }

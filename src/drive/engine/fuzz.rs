@@ -2,61 +2,68 @@
 
 use types::DriveId;
 
-use super::batch::{self, ALIGN, HEADER_LEN, PEERS};
+use super::batch::{self, ALIGN, HEADER_LEN, MAX_PEERS};
 use super::entry::{self, Entry};
-use super::head::{decode_head, decode_value, encode_head, encode_value};
+use super::index_value::{decode_header, decode_value, encode_header, encode_value};
+use super::log_record::EncryptedRecord;
 use super::manifest::Manifest;
-use super::row::SealedRow;
 use super::segment::SegmentHeader;
 use crate::fuzz::plaintext_keys;
-use crate::register::Register;
+use crate::record_key::RecordKey;
 
 /// Parses the entries of a log batch, and checks that each survives encoding.
 pub fn log_batch(input: &[u8]) -> Option<()> {
     let mut bytes = [&[0; HEADER_LEN], input].concat();
     let drive = DriveId::from_bytes([2; 16]);
-    batch::seal(&mut bytes, drive, 1, 1, 0, &[0; PEERS]);
-    let mut rest = batch::open(&bytes).expect("a sealed batch opens").body;
+    batch::finalize(&mut bytes, drive, 1, 1, 0, &[0; MAX_PEERS]);
+    let mut rest = batch::decode(&bytes).expect("a sealed batch opens").body;
     assert_eq!(rest, input);
     while !rest.is_empty() {
-        let (parsed, next) = entry::take(rest)?;
+        let (parsed, next) = entry::decode(rest)?;
         assert!(next.len() < rest.len());
         rest = next;
         let mut out = Vec::new();
         match parsed {
-            Entry::Row(row) => {
-                check_row(&row)?;
+            Entry::Record(record) => {
+                check_record(&record)?;
                 continue;
             }
             Entry::Fence(slot, epoch) => entry::put_fence(&mut out, slot, epoch),
-            Entry::Mark(mark) => entry::put_mark(&mut out, &mark),
+            Entry::Watermark(mark) => entry::put_watermark(&mut out, &mark),
             Entry::Floor(slot, epoch) => entry::put_floor(&mut out, slot, epoch),
             Entry::Drop { key, freed } => entry::put_drop(&mut out, key, freed),
             Entry::Meta { key, value } => entry::put_meta(&mut out, key, value),
-            Entry::Standing(standing) => entry::put_standing(&mut out, standing),
+            Entry::RebuildState(rebuild_state) => entry::put_rebuild_state(&mut out, rebuild_state),
             Entry::File(data, generation) => entry::put_file(&mut out, data, generation),
         }
-        assert_eq!(entry::take(&out), Some((parsed, &[][..])));
+        assert_eq!(entry::decode(&out), Some((parsed, &[][..])));
     }
     Some(())
 }
 
 /// Reads a row without verifying its hash, and checks the index entry that it yields.
-fn check_row(sealed: &SealedRow<'_>) -> Option<()> {
-    let row = sealed.open(&plaintext_keys().of("fuzz"));
-    let variable_len = row.register().len() + 16 * row.file_ids().count() + row.tail().len();
-    assert!(variable_len < sealed.row_len as usize);
-    let register = Register::from_bytes(row.register())?;
-    assert_eq!(register.row_key(row.born(), row.order()), row.key());
-    let related = [register.upload_of_part(), register.object_of_upload()];
+fn check_record(encrypted: &EncryptedRecord<'_>) -> Option<()> {
+    let record = encrypted.decrypt_unverified(&plaintext_keys().derive("fuzz"));
+    let variable_len =
+        record.record_key().len() + 16 * record.file_ids().count() + record.metadata().len();
+    assert!(variable_len < encrypted.record_len as usize);
+    let record_key = RecordKey::from_bytes(record.record_key())?;
+    assert_eq!(
+        record_key.index_key(record.created_seq(), record.seq()),
+        record.index_key()
+    );
+    let related = [record_key.upload_of_part(), record_key.object_of_upload()];
     for other in related.into_iter().flatten() {
-        assert_eq!(Register::from_bytes(other.as_bytes()), Some(other));
+        assert_eq!(RecordKey::from_bytes(other.as_bytes()), Some(other));
     }
-    let (head, slot) = decode_head(row.head(), row.born(), row.order())?;
-    let at = sealed.location(1, 0);
-    let value = decode_value(&row.key(), &encode_value(&encode_head(&head, slot), at));
-    let value = value.map(|value| (value.head, value.slot, value.at));
-    assert_eq!(value, Some((head, slot, at)));
+    let (header, slot) = decode_header(record.header(), record.created_seq(), record.seq())?;
+    let location = encrypted.location(1, 0);
+    let value = decode_value(
+        &record.index_key(),
+        &encode_value(&encode_header(&header, slot), location),
+    );
+    let value = value.map(|value| (value.header, value.slot, value.location));
+    assert_eq!(value, Some((header, slot, location)));
     Some(())
 }
 
@@ -71,14 +78,14 @@ pub fn log_header(input: &[u8]) -> Option<()> {
     }
     let crc = batch::checksum(&block);
     block[HEADER_LEN - 8..HEADER_LEN].copy_from_slice(&crc.to_le_bytes());
-    let batch = batch::open(&block)?;
+    let batch = batch::decode(&block)?;
     assert_eq!(batch.body.len(), batch.header.body_len as usize);
     Some(())
 }
 
 /// Parses a manifest, and checks that it survives encoding.
 pub fn manifest(input: &[u8]) -> Option<()> {
-    let key = plaintext_keys().of("fuzz");
+    let key = plaintext_keys().derive("fuzz");
     let manifest = Manifest::decode(&[input, &key.hash(input, &[])].concat(), &key)?;
     let decoded = Manifest::decode(&manifest.encode(&key), &key);
     assert_eq!(decoded, Some(manifest));

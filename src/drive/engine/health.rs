@@ -6,75 +6,75 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use parking_lot::RwLock;
 use tracing::Span;
 
-use super::entry::Standing;
+use super::entry::RebuildState;
 use super::stats::{NEARLY_FULL_PERCENT, used_percent};
-use crate::contract::{Error, Status};
-use crate::files::Space;
+use crate::api::{Error, Status};
+use crate::files::DiskSpace;
 
 /// Percentage points by which usage must drop before the warning is logged again.
 const NEARLY_FULL_HYSTERESIS: u64 = 2;
 
 /// Why a drive is out of service that neither votes nor can be made to.
-const OF_NO_USE: &str = "it is to be rebuilt, and takes no writes";
+const CANNOT_REBUILD: &str = "it is to be rebuilt, and takes no writes";
 
 /// What a drive's threads and callers found out about it.
 pub(super) struct Health {
     /// Says in logs which drive it is.
-    drive: Span,
+    span: Span,
     /// Why the drive is out of service until it is opened anew.
-    dead: RwLock<Option<Arc<str>>>,
+    failure: RwLock<Option<Arc<str>>>,
     read_only: AtomicBool,
     full: AtomicBool,
     logged_full: AtomicBool,
     logged_nearly_full: AtomicBool,
-    standing: AtomicU8,
-    lost_rows: AtomicBool,
+    rebuild_state: AtomicU8,
+    lost_records: AtomicBool,
     hung: AtomicBool,
     timeouts: AtomicU32,
-    timeouts_max: u32,
+    max_timeouts: u32,
 }
 
 impl Health {
     /// Of a drive that was just opened, in the span of its name. After `timeouts_max` requests in a row that were not
     /// answered in time it counts as hung.
-    pub(super) fn new(standing: Standing, read_only: bool, timeouts_max: u32) -> Self {
+    pub(super) fn new(rebuild_state: RebuildState, read_only: bool, max_timeouts: u32) -> Self {
         let health = Self {
-            drive: Span::current(),
-            dead: RwLock::new(None),
+            span: Span::current(),
+            failure: RwLock::new(None),
             read_only: AtomicBool::new(read_only),
             full: AtomicBool::new(false),
             logged_full: AtomicBool::new(false),
             logged_nearly_full: AtomicBool::new(false),
-            standing: AtomicU8::new(standing.code()),
-            lost_rows: AtomicBool::new(false),
+            rebuild_state: AtomicU8::new(rebuild_state.code()),
+            lost_records: AtomicBool::new(false),
             hung: AtomicBool::new(false),
             timeouts: AtomicU32::new(0),
-            timeouts_max,
+            max_timeouts,
         };
-        if read_only && standing == Standing::Joining {
-            health.kill(OF_NO_USE);
+        if read_only && rebuild_state == RebuildState::Rebuilding {
+            health.mark_failed(CANNOT_REBUILD);
         }
         health
     }
 
     /// Takes the drive out of service for good: what a failed sync left behind is unknown.
-    pub(super) fn kill(&self, why: &str) {
-        let mut dead = self.dead.write();
-        if dead.is_none() {
-            tracing::error!(parent: &self.drive, why, "drive taken out of service");
-            *dead = Some(Arc::from(why));
+    pub(super) fn mark_failed(&self, reason: &str) {
+        let mut failure = self.failure.write();
+        if failure.is_none() {
+            tracing::error!(parent: &self.span, reason, "drive taken out of service");
+            *failure = Some(Arc::from(reason));
         }
     }
 
     /// Whether it is out of service until it is opened anew.
-    pub(super) fn is_dead(&self) -> bool {
-        self.dead.read().is_some()
+    pub(super) fn is_failed(&self) -> bool {
+        self.failure.read().is_some()
     }
 
     /// Fails if the drive answers nothing.
     pub(super) fn check(&self) -> Result<(), Error> {
-        if let Some(why) = &*self.dead.read() {
-            return Err(Error::Offline(Arc::clone(why)));
+        if let Some(reason) = &*self.failure.read() {
+            return Err(Error::Offline(Arc::clone(reason)));
         }
         if self.hung.load(Ordering::Relaxed) {
             return Err(Error::Offline(Arc::from("hung")));
@@ -93,7 +93,7 @@ impl Health {
     }
 
     /// Fails if the drive takes no new bytes.
-    pub(super) fn check_growth(&self) -> Result<(), Error> {
+    pub(super) fn check_data_write(&self) -> Result<(), Error> {
         self.check_write()?;
         if self.is_full() {
             Err(Error::Full)
@@ -109,10 +109,10 @@ impl Health {
 
     /// Notes that the mount takes no writes any more. Only a new start finds out otherwise.
     pub(super) fn set_read_only(&self) {
-        if self.standing() == Standing::Joining {
-            self.kill(OF_NO_USE);
+        if self.rebuild_state() == RebuildState::Rebuilding {
+            self.mark_failed(CANNOT_REBUILD);
         } else if !self.read_only.swap(true, Ordering::Relaxed) {
-            tracing::error!(parent: &self.drive, "drive is read-only now");
+            tracing::error!(parent: &self.span, "drive is read-only now");
         }
     }
 
@@ -127,16 +127,16 @@ impl Health {
     }
 
     /// Logs when the drive becomes full or nearly full, and when it recovers.
-    pub(super) fn log_space(&self, space: &Space) {
+    pub(super) fn log_space(&self, space: &DiskSpace) {
         let (free_bytes, free_inodes) = (space.free, space.inodes_free);
         let used_percent = used_percent(space.capacity(), free_bytes);
         let full = self.is_full();
         match (self.logged_full.swap(full, Ordering::Relaxed), full) {
             (false, true) => {
-                tracing::error!(parent: &self.drive, free_bytes, free_inodes, "drive is full; delete objects or add capacity");
+                tracing::error!(parent: &self.span, free_bytes, free_inodes, "drive is full; delete objects or add capacity");
             }
             (true, false) => {
-                tracing::info!(parent: &self.drive, free_bytes, "drive accepts writes again");
+                tracing::info!(parent: &self.span, free_bytes, "drive accepts writes again");
             }
             _ => {}
         }
@@ -146,32 +146,34 @@ impl Health {
             && !full
             && !self.logged_nearly_full.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(parent: &self.drive, used_percent, free_bytes, "drive is nearly full");
+            tracing::warn!(parent: &self.span, used_percent, free_bytes, "drive is nearly full");
         }
     }
 
     /// Whether answers vote.
-    pub(super) fn standing(&self) -> Standing {
-        Standing::from_code(self.standing.load(Ordering::Relaxed)).unwrap_or(Standing::Joining)
+    pub(super) fn rebuild_state(&self) -> RebuildState {
+        RebuildState::from_code(self.rebuild_state.load(Ordering::Relaxed))
+            .unwrap_or(RebuildState::Rebuilding)
     }
 
     /// Notes whether answers vote.
-    pub(super) fn set_standing(&self, standing: Standing) {
-        self.standing.store(standing.code(), Ordering::Relaxed);
+    pub(super) fn set_rebuild_state(&self, rebuild_state: RebuildState) {
+        self.rebuild_state
+            .store(rebuild_state.code(), Ordering::Relaxed);
     }
 
     /// Whether it gave rows up, and no rebuild began since.
-    pub(super) fn has_lost_rows(&self) -> bool {
-        self.lost_rows.load(Ordering::SeqCst)
+    pub(super) fn has_lost_records(&self) -> bool {
+        self.lost_records.load(Ordering::SeqCst)
     }
 
     /// Notes whether it did.
-    pub(super) fn set_lost_rows(&self, lost: bool) {
-        self.lost_rows.store(lost, Ordering::SeqCst);
+    pub(super) fn set_lost_records(&self, lost: bool) {
+        self.lost_records.store(lost, Ordering::SeqCst);
     }
 
     /// Notes that a request was answered.
-    pub(super) fn note_answer(&self) {
+    pub(super) fn record_response(&self) {
         if self.timeouts.load(Ordering::Relaxed) > 0 {
             self.timeouts.store(0, Ordering::Relaxed);
         }
@@ -179,14 +181,14 @@ impl Health {
 
     /// Notes that a request was not answered in time; `true` if the drive counts as hung from
     /// now on: it was `silent`, or left too many in a row without an answer.
-    pub(super) fn note_timeout(&self, silent: bool) -> bool {
+    pub(super) fn record_timeout(&self, stalled: bool) -> bool {
         let timeouts = self.timeouts.fetch_add(1, Ordering::Relaxed) + 1;
-        let hangs = silent || timeouts >= self.timeouts_max;
-        let hung = hangs && !self.hung.swap(true, Ordering::Relaxed);
-        if hung {
-            tracing::error!(parent: &self.drive, timeouts, "drive hangs");
+        let is_hung = stalled || timeouts >= self.max_timeouts;
+        let became_hung = is_hung && !self.hung.swap(true, Ordering::Relaxed);
+        if became_hung {
+            tracing::error!(parent: &self.span, timeouts, "drive hangs");
         }
-        hung
+        became_hung
     }
 
     /// Whether the drive counts as hung.
@@ -195,18 +197,18 @@ impl Health {
     }
 
     /// A probe wrote, synced and read: the drive serves again.
-    pub(super) fn revive(&self) {
+    pub(super) fn clear_hung(&self) {
         self.timeouts.store(0, Ordering::Relaxed);
         if self.hung.swap(false, Ordering::Relaxed) {
-            tracing::warn!(parent: &self.drive, "drive answers again");
+            tracing::warn!(parent: &self.span, "drive answers again");
         }
     }
 
     /// All of it in the contract's words: whether it votes before whether it is full.
     pub(super) fn status(&self) -> Status {
         match self.check() {
-            Err(Error::Offline(why)) => Status::Offline(why),
-            _ if self.standing() == Standing::Joining => Status::Joining,
+            Err(Error::Offline(reason)) => Status::Offline(reason),
+            _ if self.rebuild_state() == RebuildState::Rebuilding => Status::Rebuilding,
             _ if self.is_read_only() => Status::ReadOnly,
             _ if self.is_full() => Status::Full,
             _ => Status::Online,
@@ -219,39 +221,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_in_a_row_make_a_drive_hung_until_it_is_revived() {
-        let health = Health::new(Standing::Voting, false, 3);
-        assert!(!health.note_timeout(false) && !health.note_timeout(false));
-        health.note_answer();
-        assert!(!health.note_timeout(false) && !health.note_timeout(false));
+    fn consecutive_timeouts_mark_drive_hung_until_cleared() {
+        let health = Health::new(RebuildState::InSync, false, 3);
+        assert!(!health.record_timeout(false) && !health.record_timeout(false));
+        health.record_response();
+        assert!(!health.record_timeout(false) && !health.record_timeout(false));
         assert_eq!(health.status(), Status::Online);
-        assert!(health.note_timeout(false));
-        assert!(!health.note_timeout(true), "told once");
+        assert!(health.record_timeout(false));
+        assert!(!health.record_timeout(true), "told once");
         assert_eq!(health.status(), Status::Offline("hung".into()));
-        health.revive();
+        health.clear_hung();
         assert_eq!(health.check(), Ok(()));
     }
 
     #[test]
-    fn a_dead_drive_stays_dead_for_its_first_reason() {
-        let health = Health::new(Standing::Joining, false, 3);
-        assert_eq!(health.status(), Status::Joining);
+    fn failure_is_permanent_and_keeps_first_reason() {
+        let health = Health::new(RebuildState::Rebuilding, false, 3);
+        assert_eq!(health.status(), Status::Rebuilding);
         health.set_full(true);
         assert_eq!(
-            (health.status(), health.check_growth()),
-            (Status::Joining, Err(Error::Full)),
+            (health.status(), health.check_data_write()),
+            (Status::Rebuilding, Err(Error::Full)),
             "full or not, it does not vote"
         );
-        health.kill("a sync failed");
-        health.kill("other");
-        health.revive();
+        health.mark_failed("a sync failed");
+        health.mark_failed("other");
+        health.clear_hung();
         assert_eq!(health.status(), Status::Offline("a sync failed".into()));
-        let health = Health::new(Standing::Voting, true, 3);
+        let health = Health::new(RebuildState::InSync, true, 3);
         assert_eq!(
             (health.status(), health.check_write()),
             (Status::ReadOnly, Err(Error::ReadOnly))
         );
-        let health = Health::new(Standing::Joining, true, 3);
-        assert!(health.is_dead(), "it can neither be rebuilt nor vote");
+        let health = Health::new(RebuildState::Rebuilding, true, 3);
+        assert!(health.is_failed(), "it can neither be rebuilt nor vote");
     }
 }

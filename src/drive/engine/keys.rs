@@ -2,24 +2,24 @@
 
 use types::DataId;
 
-use super::head::META_TAG;
+use super::index_value::META_TAG;
 
 /// Keys below this one are no rows: they begin with the bucket id that no bucket has.
-pub(super) const ROWS: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 1];
+pub(super) const RECORDS_START: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 1];
 /// The bucket id that no bucket has, then the space of the small store.
-const META: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 9];
+const META_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 9];
 /// The bucket id that no bucket has, then the space of shard files' generations.
-const FILES: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 8];
+const FILE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 8];
 const FILE_TAG: u8 = 0x11;
 
 /// The index key of a name in the small store; of a prefix of names, its prefix.
 pub(super) fn meta_key(name: &[u8]) -> Vec<u8> {
-    [&META[..], name].concat()
+    [&META_PREFIX[..], name].concat()
 }
 
 /// The inverse of [`meta_key`].
 pub(super) fn meta_name(key: &[u8]) -> Option<&[u8]> {
-    key.strip_prefix(&META)
+    key.strip_prefix(&META_PREFIX)
 }
 
 /// The index value of a value in the small store.
@@ -34,7 +34,7 @@ pub(super) fn parse_meta(value: &[u8]) -> Option<&[u8]> {
 
 /// The index key under which the generation of a shard file is kept, if it is not 0.
 pub(super) fn file_key(data: DataId) -> Vec<u8> {
-    [&FILES[..], &data.to_bytes()].concat()
+    [&FILE_PREFIX[..], &data.to_bytes()].concat()
 }
 
 /// The index value of a generation.

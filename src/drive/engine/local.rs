@@ -14,28 +14,28 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use types::{DataId, Epoch};
 
+use super::checkpoint::Checkpointer;
 use super::committer::Committer;
-use super::entry::{META_KEY_MAX, Standing};
-use super::held::HeldFiles;
-use super::keeper::Keeper;
+use super::entry::{MAX_META_KEY_LEN, RebuildState};
 use super::loss::{self, Loss};
 use super::open::open;
 use super::options::{Limits, Options};
-use super::queue::{Answer, Force, Job};
-use super::segment::{ENTRY_LEN_MAX, SPARES};
-use super::settled::known;
-use super::shared::{ChoreState, Shared};
+use super::pins::PinnedFiles;
+use super::queue::{Force, Job, ReplySender};
+use super::segment::{MAX_ENTRY_LEN, TARGET_SPARES};
+use super::shared::{Shared, TaskState};
 use super::stats::{Counters, Stats};
-use super::{flusher, salvage, tidier, verifier};
-use crate::contract::{
-    Commit, Committed, Discard, Drive, Error, Identity, MetaWrite, Reply, Rows, RowsRequest, Scan,
-    ScanPage, Settles, ShardRead, ShardReader, Stage, Status,
+use super::watermarks::known_positions;
+use super::{compactor, flusher, salvage, verifier};
+use crate::api::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
-use crate::files::{Stages, Workers};
-use crate::register::Register;
+use crate::files::{StagingQueue, Workers};
+use crate::record_key::RecordKey;
 
 /// How often whoever waits for long looks whether there is still something to wait for.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A drive on a mount point.
 ///
@@ -45,11 +45,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub struct LocalDrive {
     identity: Identity,
     pub(super) shared: Arc<Shared>,
-    pub(super) keeper: Arc<Keeper>,
+    pub(super) checkpointer: Arc<Checkpointer>,
     /// The damage that was found when it was opened.
     damage: Option<&'static str>,
-    stages: Stages,
-    lane: Lane,
+    stages: StagingQueue,
+    read_pool: ReadPool,
     limits: Limits,
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
 }
@@ -59,92 +59,99 @@ impl LocalDrive {
     /// read. [`Error::Offline`] says why it is not that drive, or not fit; a damaged one opens
     /// as [`Status::Joining`], a read-only one as [`Status::ReadOnly`].
     pub fn open(path: &Path, expected: &Identity, options: &Options) -> Result<Self, Error> {
-        let name = tracing::error_span!("drive", path = %path.display());
-        let _name = name.enter();
+        let span = tracing::error_span!("drive", path = %path.display());
+        let _guard = span.enter();
         let opened = open(path, expected, options)?;
         let shared = opened.shared;
         let limits = options.limits.clone();
-        let keeper = Arc::new(opened.keeper);
-        let writable = opened.beginning.is_some();
+        let checkpointer = Arc::new(opened.checkpointer);
+        let writable = opened.committer_init.is_some();
         let drive = Self {
             identity: expected.clone(),
-            stages: Stages::new(
+            stages: StagingQueue::new(
                 Arc::clone(&shared.shards),
-                limits.write,
+                limits.write_timeout,
                 limits.gather_buffers,
             ),
             shared,
-            keeper,
+            checkpointer,
             damage: opened.damage,
-            lane: Lane::new(&limits),
+            read_pool: ReadPool::new(&limits),
             limits,
             threads: Mutex::default(),
         };
         // Only now: if one cannot be had, the others are stopped, and let go of the drive.
-        if let Some(beginning) = opened.beginning {
-            let crashed = beginning.replayed > 0;
-            let committer = Committer::new(Arc::clone(&drive.shared), beginning);
-            let (flushing, tidying) = (Arc::clone(&drive.keeper), Arc::clone(&drive.keeper));
-            drive.begin("commit", move || committer.run())?;
-            drive.begin("flush", move || flusher::run(&flushing))?;
-            drive.begin("tidy", move || tidier::run(&tidying, crashed))?;
+        if let Some(init) = opened.committer_init {
+            let crashed = init.replay_bytes > 0;
+            let committer = Committer::new(Arc::clone(&drive.shared), init);
+            let (for_flusher, for_compactor) = (
+                Arc::clone(&drive.checkpointer),
+                Arc::clone(&drive.checkpointer),
+            );
+            drive.start_thread("commit", move || committer.run())?;
+            drive.start_thread("flush", move || flusher::run(&for_flusher))?;
+            drive.start_thread("tidy", move || compactor::run(&for_compactor, crashed))?;
             if drive.shared.is_standalone() {
                 // The replayed batches can lack parity: it was torn, or an older build wrote them.
                 drop(drive.freeze());
                 drive.shared.schedule_run_repairs();
-                let keeper = Arc::clone(&drive.keeper);
-                drive.begin("verify", move || verifier::run(&keeper))?;
+                let checkpointer = Arc::clone(&drive.checkpointer);
+                drive.start_thread("verify", move || verifier::run(&checkpointer))?;
             }
         }
         if opened.damage.is_some() && writable {
-            drive.leave_damage_behind();
-        } else if writable && drive.shared.segments.spares() < SPARES {
-            drive.write_out();
+            drive.checkpoint_past_damage();
+        } else if writable && drive.shared.segments.spare_count() < TARGET_SPARES {
+            drive.reclaim_log_space();
         }
         if writable {
             // Whoever asks a full drive first hears that it is.
-            flusher::check_disk(&drive.keeper);
+            flusher::check_disk(&drive.checkpointer);
         } else {
-            let _ = drive.shared.measure();
+            let _ = drive.shared.measure_space();
         }
         Ok(drive)
     }
 
     /// On a full disk the log gives space back only behind what a start replays. However many starts
     /// are cut short, each has that behind it, and what it can get back, before it writes more.
-    fn write_out(&self) {
+    fn reclaim_log_space(&self) {
         self.shared.health.set_full(true);
         // If the committer is gone the drive is offline.
         let _ = self.freeze().blocking_recv();
-        self.shared.chores.add(|chores| chores.manifest_due = true);
-        let flushed = |chores: &ChoreState| chores.frozen.is_empty() && !chores.manifest_due;
-        let done = |chores: &ChoreState| {
-            let tidied = flushed(chores) && !chores.tidy && !chores.at_work;
-            tidied || chores.stuck || chores.stop
+        self.shared.tasks.update(|tasks| tasks.manifest_due = true);
+        let flushed = |tasks: &TaskState| tasks.frozen.is_empty() && !tasks.manifest_due;
+        let done = |tasks: &TaskState| {
+            let compacted = flushed(tasks) && !tasks.compaction_due && !tasks.compacting;
+            compacted || tasks.flush_failed || tasks.stop
         };
-        self.shared.chores.wait(Some(self.limits.write), done);
+        self.shared
+            .tasks
+            .wait(Some(self.limits.write_timeout), done);
     }
 
     /// Writes what is left of a damaged log to a run, so that the next start begins behind the
     /// damage. Until that is done the drive does not come to vote.
-    fn leave_damage_behind(&self) {
+    fn checkpoint_past_damage(&self) {
         // If the committer is gone the drive is offline.
         let _ = self.freeze().blocking_recv();
-        let waiting = |chores: &ChoreState| chores.damaged && !chores.stop;
+        let waiting = |tasks: &TaskState| tasks.damaged && !tasks.stop;
         let health = &self.shared.health;
-        while self.shared.chores.look(|chores| waiting(chores))
+        while self.shared.tasks.with_state(|tasks| waiting(tasks))
             && !health.is_full()
             && health.check().is_ok()
         {
-            let moment = Some(Duration::from_millis(100));
-            self.shared.chores.wait(moment, |chores| !waiting(chores));
+            let poll_interval = Some(Duration::from_millis(100));
+            self.shared
+                .tasks
+                .wait(poll_interval, |tasks| !waiting(tasks));
         }
     }
 
     /// Has what is in memory written to a run soon. The answer comes once it takes no more rows.
     pub(super) fn freeze(&self) -> oneshot::Receiver<Result<(), Error>> {
-        let (answer, frozen) = oneshot::channel();
-        self.shared.queue.push(Job::Freeze(answer));
+        let (reply_tx, frozen) = oneshot::channel();
+        self.shared.queue.push(Job::Freeze(reply_tx));
         frozen
     }
 
@@ -152,24 +159,24 @@ impl LocalDrive {
     /// stops. Requests are refused from then on. Blocks.
     pub fn close(&self) {
         if self.shared.health.check_write().is_ok() {
-            let (told, written) = oneshot::channel();
-            self.shared.queue.push(Job::Sync(Force::No, told));
+            let (reply_tx, written) = oneshot::channel();
+            self.shared.queue.push(Job::Sync(Force::No, reply_tx));
             let frozen = self.freeze();
             // If the committer is gone there is nothing to write out.
             let _ = (written.blocking_recv(), frozen.blocking_recv());
         }
         self.stop();
         if self.shared.health.check_write().is_ok() {
-            self.shared.chores.add(|chores| chores.manifest_due = true);
-            flusher::flush_all(&self.keeper);
-            tidier::remove_doomed(&self.shared);
+            self.shared.tasks.update(|tasks| tasks.manifest_due = true);
+            flusher::flush_all(&self.checkpointer);
+            compactor::remove_obsolete_files(&self.shared);
         }
     }
 
     /// Starts a background check and repair of all metadata and the log of a standalone drive.
     /// Has no effect on other drives, which heal from their erasure set.
     pub fn request_verification(&self) {
-        self.shared.chores.add(|chores| chores.verify = true);
+        self.shared.tasks.update(|tasks| tasks.verify = true);
     }
 
     /// Reports unrepairable damage of a drive opened with [`crate::DamagePolicy::Inspect`].
@@ -180,7 +187,7 @@ impl LocalDrive {
 
     /// Discards the index blocks that have no intact copy, and with them their objects. Blocks.
     pub fn discard_damaged_blocks(&self) -> Result<(), Error> {
-        salvage::discard_damaged_blocks(&self.keeper)
+        salvage::discard_damaged_blocks(&self.checkpointer)
     }
 
     /// Where its directory is.
@@ -190,38 +197,40 @@ impl LocalDrive {
 
     /// Whether the drive's answers vote from now on (commit rule 10): [`Standing::Voting`] once
     /// its rebuild is complete, [`Standing::Joining`] to begin one. Durable on return.
-    pub fn set_standing(&self, standing: Standing) -> Reply<()> {
-        self.write(|answer| Job::Standing(standing, answer))
+    pub fn set_rebuild_state(&self, rebuild_state: RebuildState) -> DriveFuture<()> {
+        self.submit_write(|reply_tx| Job::SetRebuildState(rebuild_state, reply_tx))
     }
 
     /// Whether it gave up a damaged part of its index since it was opened or admitted. It takes no vote then: a
     /// rebuild that is under way may have counted those rows.
-    pub fn has_lost_rows(&self) -> bool {
-        self.shared.health.has_lost_rows()
+    pub fn has_lost_records(&self) -> bool {
+        self.shared.health.has_lost_records()
     }
 
     /// Notes that its rebuild begins anew.
-    pub fn note_admission(&self) {
-        self.shared.health.set_lost_rows(false);
+    pub fn record_admission(&self) {
+        self.shared.health.set_lost_records(false);
     }
 
     /// Finds out whether the drive takes writes: one batch and its sync. Durable on return is everything
     /// that it was told, too.
-    pub fn prove(&self) -> Reply<()> {
-        self.write(|answer| Job::Sync(Force::Yes, answer))
+    pub fn probe_write(&self) -> DriveFuture<()> {
+        self.submit_write(|reply_tx| Job::Sync(Force::Yes, reply_tx))
     }
 
     /// Has the log go on behind a position that its seat reached before this drive sat there, as its peers
     /// remember. Only for one that never voted there: with one that did, something is lost.
-    pub fn go_on_behind(&self, position: u64) -> Reply<()> {
-        self.shared.reached.fetch_max(position, Ordering::AcqRel);
-        self.prove()
+    pub fn advance_log_past(&self, position: u64) -> DriveFuture<()> {
+        self.shared
+            .predecessor_position
+            .fetch_max(position, Ordering::AcqRel);
+        self.probe_write()
     }
 
     /// Finds out whether all of it is still there, which else only a write asks. A drive that was removed or swapped, or lost
     /// a part of its log, is out of service from then on; one that lost directories of shard files gets them back.
-    pub fn look(&self) -> Reply<()> {
-        self.read(Shared::look)
+    pub fn check_files(&self) -> DriveFuture<()> {
+        self.submit_read(Shared::check_files)
     }
 
     /// Whether it found files removed since this was asked last, shards or a part of its log, while its index has their heads.
@@ -230,17 +239,17 @@ impl LocalDrive {
     }
 
     /// Whether it is out of service until it is opened anew. One that hangs is not: it may answer again.
-    pub fn is_dead(&self) -> bool {
-        self.shared.health.is_dead()
+    pub fn is_failed(&self) -> bool {
+        self.shared.health.is_failed()
     }
 
     /// Whether its answers vote, whatever else is wrong with it.
-    pub fn standing(&self) -> Standing {
-        self.shared.health.standing()
+    pub fn rebuild_state(&self) -> RebuildState {
+        self.shared.health.rebuild_state()
     }
 
     /// The highest epoch that any holder ever showed it.
-    pub fn newest_fence(&self) -> Epoch {
+    pub fn highest_fence(&self) -> Epoch {
         let fences = self.shared.fences.iter();
         let fences = fences.map(|fence| fence.load(Ordering::Acquire));
         Epoch::from_u64(fences.max().unwrap_or(0))
@@ -250,14 +259,14 @@ impl LocalDrive {
     /// threads and the reads under way, however long the disk takes. Says the last position that was
     /// acknowledged: whoever opens the drive again knows then what it must hold.
     pub fn abandon(self) -> u64 {
-        self.tell_to_stop();
+        self.signal_stop();
         self.join();
         let position = self.shared.position.load(Ordering::Acquire);
         let mut shared = Arc::clone(&self.shared);
         drop(self);
         // Dropped here: on another thread the count would be nought before the lock is given back.
-        while let Err(held) = Arc::try_unwrap(shared) {
-            shared = held;
+        while let Err(still_shared) = Arc::try_unwrap(shared) {
+            shared = still_shared;
             thread::sleep(Duration::from_millis(10));
         }
         position
@@ -300,8 +309,8 @@ impl LocalDrive {
         self.freeze().blocking_recv().unwrap().unwrap();
         let limit = Some(Duration::from_secs(60));
         self.shared
-            .chores
-            .wait(limit, |chores| chores.frozen.is_empty());
+            .tasks
+            .wait(limit, |tasks| tasks.frozen.is_empty());
     }
 
     /// Its runs, newest first.
@@ -312,7 +321,7 @@ impl LocalDrive {
 
     /// From now on nothing of the segment that is written to can be read.
     #[cfg(test)]
-    pub(super) fn lose_log(&self) {
+    pub(super) fn make_log_unreadable(&self) {
         let segments = &self.shared.segments;
         let active = segments.all().pop().unwrap();
         segments.insert(Arc::new(active.unreadable()));
@@ -320,39 +329,39 @@ impl LocalDrive {
 
     /// The first batch that a start would replay.
     #[cfg(test)]
-    pub(super) fn replayed_from(&self) -> u64 {
-        self.keeper.replayed_from().next
+    pub(super) fn oldest_replay_position(&self) -> u64 {
+        self.checkpointer.oldest_replay_position().next_batch
     }
 
     /// How many segments are prepared.
     #[cfg(test)]
-    pub(super) fn spares(&self) -> usize {
-        self.shared.segments.spares()
+    pub(super) fn spare_count(&self) -> usize {
+        self.shared.segments.spare_count()
     }
 
     /// Has everything tidied that can be.
     #[cfg(test)]
-    pub(super) fn tidy(&self) {
-        tidier::tidy_once(&self.keeper);
+    pub(super) fn compact(&self) {
+        compactor::compact_once(&self.checkpointer);
     }
 
-    fn begin(&self, job: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Error> {
-        let thread = spawn(format!("drive-{}-{job}", self.identity.place), work)?;
+    fn start_thread(&self, job: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Error> {
+        let thread = spawn(format!("drive-{}-{job}", self.identity.drive_index), work)?;
         self.threads.lock().push(thread);
         Ok(())
     }
 
     fn stop(&self) {
-        self.tell_to_stop();
+        self.signal_stop();
         // If it hangs they may never return. What they hold goes when they do.
         if !self.shared.health.is_hung() {
             self.join();
         }
     }
 
-    fn tell_to_stop(&self) {
+    fn signal_stop(&self) {
         self.shared.queue.close("closed");
-        self.shared.chores.add(|chores| chores.stop = true);
+        self.shared.tasks.update(|tasks| tasks.stop = true);
     }
 
     fn join(&self) {
@@ -363,41 +372,44 @@ impl LocalDrive {
     }
 
     /// Puts a job into the committer's queue now; the reply is its answer.
-    fn write<T: Send + 'static>(&self, job: impl FnOnce(Answer<T>) -> Job) -> Reply<T> {
+    fn submit_write<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(ReplySender<T>) -> Job,
+    ) -> DriveFuture<T> {
         if let Err(error) = self.shared.health.check_write() {
             return Box::pin(ready(Err(error)));
         }
-        let (answer, answered) = oneshot::channel();
-        let job = job(answer);
-        if job.bytes() > ENTRY_LEN_MAX {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        let job = job(reply_tx);
+        if job.bytes() > MAX_ENTRY_LEN {
             return Box::pin(ready(Err(Error::Io(std::io::ErrorKind::InvalidInput))));
         }
         self.shared.queue.push(job);
         let shared = Arc::clone(&self.shared);
-        let (limit, silence) = (self.limits.write, self.limits.silence);
+        let (limit, stall_timeout) = (self.limits.write_timeout, self.limits.stall_timeout);
         let start = Instant::now();
         Box::pin(async move {
-            let result = bounded(&shared, limit, silence, answered).await;
+            let result = await_reply(&shared, limit, stall_timeout, reply_rx).await;
             shared.counters.write_latency.record(start, Instant::now());
             result
         })
     }
 
     /// Has a thread of the drive read; the reply is what it found.
-    fn read<T: Send + 'static>(
+    fn submit_read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Shared) -> Result<T, Error> + Send + 'static,
-    ) -> Reply<T> {
+    ) -> DriveFuture<T> {
         if let Err(error) = self.shared.health.check() {
             return Box::pin(ready(Err(error)));
         }
-        self.reader().read(read)
+        self.reader().submit(read)
     }
 
-    fn reader(&self) -> Reader {
-        Reader {
+    fn reader(&self) -> ReadHandle {
+        ReadHandle {
             shared: Arc::clone(&self.shared),
-            lane: self.lane.clone(),
+            read_pool: self.read_pool.clone(),
         }
     }
 }
@@ -414,9 +426,9 @@ fn spawn(
     name: String,
     work: impl FnOnce() + Send + 'static,
 ) -> Result<thread::JoinHandle<()>, Error> {
-    let drive = tracing::Span::current();
+    let span = tracing::Span::current();
     let body = move || {
-        let _drive = drive.enter();
+        let _guard = span.enter();
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             std::process::abort();
         }
@@ -427,19 +439,19 @@ fn spawn(
 
 /// An answer within a limit. A drive that writes no batch for the time of `silence` hangs, and for one that hangs
 /// nobody waits any longer.
-async fn bounded<T>(
+async fn await_reply<T>(
     shared: &Shared,
     limit: Duration,
-    silence: Duration,
-    mut answered: oneshot::Receiver<Result<T, Error>>,
+    stall_timeout: Duration,
+    mut reply_rx: oneshot::Receiver<Result<T, Error>>,
 ) -> Result<T, Error> {
     let position = shared.position.load(Ordering::Relaxed);
     let mut waited = Duration::ZERO;
     loop {
-        let step = limit.saturating_sub(waited).min(LOOK_EVERY);
-        match timeout(step, &mut answered).await {
+        let step = limit.saturating_sub(waited).min(HANG_CHECK_INTERVAL);
+        match timeout(step, &mut reply_rx).await {
             Ok(Ok(result)) => {
-                shared.health.note_answer();
+                shared.health.record_response();
                 return result;
             }
             Ok(Err(_)) => return Err(Error::Offline(Arc::from("stopped"))),
@@ -447,11 +459,12 @@ async fn bounded<T>(
         }
         // Not by the clock: a process that stood still gave the drive no time.
         waited += step;
-        let silent = waited >= silence && shared.position.load(Ordering::Relaxed) == position;
-        if silent || waited >= limit || shared.health.is_hung() {
+        let stalled =
+            waited >= stall_timeout && shared.position.load(Ordering::Relaxed) == position;
+        if stalled || waited >= limit || shared.health.is_hung() {
             Counters::add(&shared.counters.timeouts, 1);
-            if shared.health.note_timeout(silent) {
-                shared.chores.add(|chores| chores.hung = true);
+            if shared.health.record_timeout(stalled) {
+                shared.tasks.update(|tasks| tasks.hung = true);
             }
             return Err(Error::Timeout);
         }
@@ -460,82 +473,84 @@ async fn bounded<T>(
 
 /// Where a drive's reads go.
 #[derive(Clone)]
-pub(super) struct Lane {
+pub(super) struct ReadPool {
     workers: Arc<Workers>,
-    reading: Arc<AtomicUsize>,
-    limit: Duration,
-    waiting_max: usize,
+    queued: Arc<AtomicUsize>,
+    timeout: Duration,
+    max_queued: usize,
 }
 
-impl Lane {
+impl ReadPool {
     fn new(limits: &Limits) -> Self {
         Self {
-            workers: Arc::new(Workers::new("drive-read", limits.readers)),
-            reading: Arc::default(),
-            limit: limits.read,
-            waiting_max: limits.reads_waiting,
+            workers: Arc::new(Workers::new("drive-read", limits.read_threads)),
+            queued: Arc::default(),
+            timeout: limits.read_timeout,
+            max_queued: limits.max_queued_reads,
         }
     }
 }
 
 /// What a read needs, so that its reply can outlive the call.
-pub(super) struct Reader {
+pub(super) struct ReadHandle {
     pub(super) shared: Arc<Shared>,
-    pub(super) lane: Lane,
+    pub(super) read_pool: ReadPool,
 }
 
-impl Reader {
-    fn read<T: Send + 'static>(
+impl ReadHandle {
+    fn submit<T: Send + 'static>(
         self,
         read: impl FnOnce(&Shared) -> Result<T, Error> + Send + 'static,
-    ) -> Reply<T> {
-        let lane = self.lane;
-        if lane.reading.fetch_add(1, Ordering::Relaxed) >= lane.waiting_max {
-            lane.reading.fetch_sub(1, Ordering::Relaxed);
+    ) -> DriveFuture<T> {
+        let read_pool = self.read_pool;
+        if read_pool.queued.fetch_add(1, Ordering::Relaxed) >= read_pool.max_queued {
+            read_pool.queued.fetch_sub(1, Ordering::Relaxed);
             return Box::pin(ready(Err(Error::Timeout)));
         }
-        let (answer, answered) = oneshot::channel();
-        let (shared, reading) = (Arc::clone(&self.shared), Arc::clone(&lane.reading));
+        let (reply_tx, reply_rx) = oneshot::channel();
+        let (shared, queued) = (Arc::clone(&self.shared), Arc::clone(&read_pool.queued));
         let start = Instant::now();
-        let submitted = lane.workers.submit(Box::new(move |_| {
-            reading.fetch_sub(1, Ordering::Relaxed);
-            if !answer.is_closed() {
+        let submitted = read_pool.workers.submit(Box::new(move |_| {
+            queued.fetch_sub(1, Ordering::Relaxed);
+            if !reply_tx.is_closed() {
                 let result = read(&shared);
                 shared.counters.read_latency.record(start, Instant::now());
                 drop(shared);
                 // Whoever asked may have stopped waiting.
-                let _ = answer.send(result);
+                let _ = reply_tx.send(result);
             }
         }));
         if let Err(error) = submitted {
             return Box::pin(ready(Err(error)));
         }
         // What was read says nothing of what is written.
-        let silence = Duration::MAX;
-        Box::pin(async move { bounded(&self.shared, lane.limit, silence, answered).await })
+        let stall_timeout = Duration::MAX;
+        Box::pin(async move {
+            await_reply(&self.shared, read_pool.timeout, stall_timeout, reply_rx).await
+        })
     }
 
     /// Rows, at once if they are in memory.
-    fn rows(self, request: RowsRequest) -> Reply<Rows> {
-        match self.shared.read_rows_now(&request) {
-            Some(rows) => Box::pin(ready(Ok(rows))),
-            None => self.read(move |shared| shared.read_rows(&request)),
+    fn read_records(self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        match self.shared.read_records_cached(&request) {
+            Some(records) => Box::pin(ready(Ok(records))),
+            None => self.submit(move |shared| shared.read_records(&request)),
         }
     }
 
     /// Bytes of a shard file of a generation above that one, at once if they are in memory.
-    pub(super) fn shard(self, read: ShardRead, above: Option<u32>) -> Reply<Bytes> {
+    pub(super) fn read_shard(self, read: ShardRead, newer_than: Option<u32>) -> DriveFuture<Bytes> {
         if let Err(error) = self.shared.health.check() {
-            return refused(error);
+            return ready_error(error);
         }
-        match self.shared.read_shard_now(&read, above) {
+        match self.shared.read_shard_cached(&read, newer_than) {
             Some(bytes) => Box::pin(ready(Ok(bytes))),
-            None => self.read(move |shared| shared.read_shard(&read, above)),
+            None => self.submit(move |shared| shared.read_shard(&read, newer_than)),
         }
     }
 }
 
-fn refused<T: Send + 'static>(error: Error) -> Reply<T> {
+fn ready_error<T: Send + 'static>(error: Error) -> DriveFuture<T> {
     Box::pin(ready(Err(error)))
 }
 
@@ -548,85 +563,88 @@ impl Drive for LocalDrive {
         self.shared.health.status()
     }
 
-    fn commit(&self, commit: Commit) -> Reply<Committed> {
-        if commit.row.head.kind == types::Kind::Object
-            && let Err(error) = self.shared.health.check_growth()
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        if commit.record.header.kind == types::RecordKind::Object
+            && let Err(error) = self.shared.health.check_data_write()
         {
-            return refused(error);
+            return ready_error(error);
         }
-        self.write(|answer| Job::Commit(Box::new(commit), answer))
+        self.submit_write(|reply_tx| Job::Commit(Box::new(commit), reply_tx))
     }
 
-    fn rows(&self, request: RowsRequest) -> Reply<Rows> {
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
         if let Err(error) = self.shared.health.check() {
-            return refused(error);
+            return ready_error(error);
         }
         let reader = self.reader();
-        let Some(fence) = request.raise else {
-            return reader.rows(request);
+        let Some(fence) = request.raise_fence else {
+            return reader.read_records(request);
         };
         let stored = self.shared.fence(fence.slot);
         if fence.epoch < stored {
-            return refused(Error::Fenced { stored });
+            return ready_error(Error::Fenced { stored });
         }
         if fence.epoch == stored {
-            return reader.rows(request);
+            return reader.read_records(request);
         }
-        let raised = self.write(|answer| Job::Raise(fence, answer));
+        let raised = self.submit_write(|reply_tx| Job::RaiseFence(fence, reply_tx));
         Box::pin(async move {
             raised.await?;
-            reader.rows(request).await
+            reader.read_records(request).await
         })
     }
 
-    fn scan(&self, scan: Scan) -> Reply<ScanPage> {
-        let marks_max = self.limits.marks_max;
-        self.read(move |shared| shared.read_page(&scan, marks_max))
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        let max_deletions = self.limits.max_deletions;
+        self.submit_read(move |shared| shared.read_page(&scan, max_deletions))
     }
 
-    fn settle(&self, settles: Settles) {
+    fn mark_committed(&self, update: WatermarkUpdate) {
         if self.shared.health.check_write().is_err() {
             return;
         }
-        self.shared.settled.write().take_in(&settles);
-        let mut told = self.shared.told.lock();
-        let first = told.marks.is_empty() && told.floors.is_empty();
-        told.marks.extend(settles.marks);
-        told.floors.extend(settles.floors);
-        told.peers.extend(settles.peers);
-        drop(told);
-        if first {
-            self.shared.chores.tell();
+        self.shared.watermarks.write().apply(&update);
+        let mut unsynced = self.shared.unsynced_watermarks.lock();
+        let was_empty = unsynced.watermarks.is_empty() && unsynced.floors.is_empty();
+        unsynced.watermarks.extend(update.watermarks);
+        unsynced.floors.extend(update.floors);
+        unsynced.peer_positions.extend(update.peer_positions);
+        drop(unsynced);
+        if was_empty {
+            self.shared.tasks.mark_watermarks_pending();
         }
     }
 
-    fn discard(&self, discard: Discard) -> Reply<()> {
-        self.write(|answer| Job::Discard(Box::new(discard), answer))
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.submit_write(|reply_tx| Job::Discard(Box::new(discard), reply_tx))
     }
 
-    fn stage(&self, data: DataId, register: Arc<Register>) -> Reply<Box<dyn Stage>> {
-        let begun = self.shared.health.check_growth();
-        let begun = begun.and_then(|()| self.stages.begin(data, Register::clone(&register)));
-        Box::pin(ready(begun))
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        let stager = self.shared.health.check_data_write();
+        let stager = stager.and_then(|()| self.stages.begin(data, RecordKey::clone(&record_key)));
+        Box::pin(ready(stager))
     }
 
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
-        Box::new(HeldFiles::new(self.reader(), files))
+        Box::new(PinnedFiles::new(self.reader(), files))
     }
 
-    fn meta_write(&self, writes: Vec<MetaWrite>) -> Reply<()> {
-        if writes.iter().any(|write| write.key.len() > META_KEY_MAX) {
-            return refused(Error::Io(std::io::ErrorKind::InvalidInput));
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        if writes
+            .iter()
+            .any(|write| write.key.len() > MAX_META_KEY_LEN)
+        {
+            return ready_error(Error::Io(std::io::ErrorKind::InvalidInput));
         }
-        self.write(|answer| Job::Meta(writes, answer))
+        self.submit_write(|reply_tx| Job::Meta(writes, reply_tx))
     }
 
-    fn meta_scan(&self, prefix: Bytes) -> Reply<Vec<(Bytes, Bytes)>> {
-        self.read(move |shared| shared.read_meta(&prefix))
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        self.submit_read(move |shared| shared.read_meta(&prefix))
     }
 
-    fn positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
         let position = self.shared.position.load(Ordering::Acquire);
-        (position, known(&self.shared.peers.lock()))
+        (position, known_positions(&self.shared.peers.lock()))
     }
 }

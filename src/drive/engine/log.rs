@@ -7,59 +7,59 @@ use std::sync::atomic::Ordering;
 
 use types::DriveId;
 
-use super::batch::{self, HEADER_LEN, PEERS};
+use super::batch::{self, HEADER_LEN, MAX_PEERS};
 use super::parity::parity_of;
-use super::segment::{Purpose, Segment, Segments};
+use super::segment::{Segment, Segments, WritePurpose};
 use crate::failpoint::Failpoints;
 
 /// A place in the log, and what must come there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct LogPosition {
     /// The segment's number.
     pub(super) segment: u64,
     /// From its beginning.
     pub(super) offset: u32,
     /// The number of the batch that begins there.
-    pub(super) next: u64,
+    pub(super) next_batch: u64,
     /// The checksum of the batch before.
-    pub(super) chain: u64,
+    pub(super) prev_crc: u64,
 }
 
 /// The end of the log. Only the committer has it.
-pub(super) struct Log {
+pub(super) struct LogWriter {
     drive: DriveId,
     segments: Arc<Segments>,
     active: Arc<Segment>,
-    at: Position,
+    end: LogPosition,
     failpoints: Failpoints,
 }
 
-impl Log {
+impl LogWriter {
     /// Goes on at `at`, which is the end of `active`.
     pub(super) fn new(
         drive: DriveId,
         segments: Arc<Segments>,
         active: Arc<Segment>,
-        at: Position,
+        end: LogPosition,
         failpoints: Failpoints,
     ) -> Self {
         Self {
             drive,
             segments,
             active,
-            at,
+            end,
             failpoints,
         }
     }
 
     /// Where the next batch goes.
-    pub(super) fn end(&self) -> Position {
-        self.at
+    pub(super) fn end(&self) -> LogPosition {
+        self.end
     }
 
     /// Numbers batches on behind `reached`, if they are not that far.
-    pub(super) fn go_on_behind(&mut self, reached: u64) {
-        self.at.next = self.at.next.max(reached + 1);
+    pub(super) fn advance_past(&mut self, position: u64) {
+        self.end.next_batch = self.end.next_batch.max(position + 1);
     }
 
     /// The segment that the next batch goes to.
@@ -69,38 +69,42 @@ impl Log {
 
     /// Makes room for a batch with that many bytes of entries: in this segment or the next.
     /// `false` if there is no space for that purpose.
-    pub(super) fn make_room(&mut self, body_len: usize, purpose: Purpose) -> bool {
+    pub(super) fn reserve(&mut self, body_len: usize, purpose: WritePurpose) -> bool {
         let parity_len = usize::from(self.segments.has_parity()) * batch::ALIGN;
         let len = (HEADER_LEN + body_len + parity_len).next_multiple_of(batch::ALIGN) as u64;
         if self.fits(len, purpose) {
             return true;
         }
-        let begin = u64::from(super::segment::FIRST_BATCH);
-        if begin + len > self.segments.segment_len() {
+        let start = u64::from(super::segment::FIRST_BATCH_OFFSET);
+        if start + len > self.segments.segment_len() {
             return false;
         }
-        let Some(next) = self.segments.next(purpose) else {
+        let Some(next) = self.segments.activate_spare(purpose) else {
             return false;
         };
         self.active = next;
-        self.at.segment = self.active.id;
-        self.at.offset = super::segment::FIRST_BATCH;
+        self.end.segment = self.active.id;
+        self.end.offset = super::segment::FIRST_BATCH_OFFSET;
         self.fits(len, purpose)
     }
 
-    fn fits(&self, len: u64, purpose: Purpose) -> bool {
-        u64::from(self.at.offset) + len <= self.segments.limit(&self.active, purpose)
+    fn fits(&self, len: u64, purpose: WritePurpose) -> bool {
+        u64::from(self.end.offset) + len <= self.segments.limit(&self.active, purpose)
     }
 
     /// Writes and syncs a batch: `buffer` holds room for a header and then the entries. It is
     /// durable on return, in a file that still has its name.
-    pub(super) fn append(&mut self, buffer: &mut Vec<u8>, peers: &[u64; PEERS]) -> io::Result<()> {
-        let crc = batch::seal(
+    pub(super) fn append(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        peers: &[u64; MAX_PEERS],
+    ) -> io::Result<()> {
+        let crc = batch::finalize(
             buffer,
             self.drive,
             self.active.nonce,
-            self.at.next,
-            self.at.chain,
+            self.end.next_batch,
+            self.end.prev_crc,
             peers,
         );
         if self.segments.has_parity() {
@@ -108,13 +112,13 @@ impl Log {
             buffer.extend_from_slice(&parity);
         }
         // A start takes a segment that has grown for a damaged one.
-        if u64::from(self.at.offset) + buffer.len() as u64 > self.active.len {
+        if u64::from(self.end.offset) + buffer.len() as u64 > self.active.len {
             return Err(io::Error::other("a batch is longer than its room"));
         }
         self.failpoints.hit("commit.before-write");
         self.active
             .file
-            .write_all_at(buffer, u64::from(self.at.offset))?;
+            .write_all_at(buffer, u64::from(self.end.offset))?;
         self.failpoints.hit("commit.before-sync");
         self.active.file.sync_data()?;
         if !self.active.is_linked()? {
@@ -123,13 +127,15 @@ impl Log {
                 "the log was deleted",
             ));
         }
-        self.active.last.store(self.at.next, Ordering::Relaxed);
-        self.at.next += 1;
-        self.at.chain = crc;
-        self.at.offset += super::bytes::len32(buffer.len());
+        self.active
+            .last_batch
+            .store(self.end.next_batch, Ordering::Relaxed);
+        self.end.next_batch += 1;
+        self.end.prev_crc = crc;
+        self.end.offset += super::bytes::len32(buffer.len());
         self.active
             .used
-            .store(u64::from(self.at.offset), Ordering::Release);
+            .store(u64::from(self.end.offset), Ordering::Release);
         self.failpoints.hit("commit.after-sync");
         Ok(())
     }

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeBounds};
 
-use types::Kind;
+use types::RecordKind;
 
 use super::entry::{self, Entry};
-use super::head::decode_head;
+use super::index_value::decode_header;
 use super::shared::Shared;
 use super::tree::Tree;
 use super::verifier::read_batches;
-use crate::contract::Error;
-use crate::fault::from_io;
+use crate::api::Error;
 use crate::index::KeyRange;
-use crate::register::{Register, Space};
+use crate::os_error::from_io;
+use crate::record_key::{KeySpace, RecordKey};
 
 /// Damage that the redundancy of a standalone drive does not cover.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct Loss {
     pub cause: &'static str,
     /// Objects with a version in the log whose index entry is lost, in key order. Can include
     /// deleted objects whose space has not been reclaimed.
-    pub objects: Vec<Register>,
+    pub objects: Vec<RecordKey>,
 }
 
 /// Compares the log with the readable part of the index. `cause` is the damage found at startup.
@@ -36,24 +36,33 @@ pub(super) fn assess(shared: &Shared, cause: Option<&'static str>) -> Result<Opt
     };
     let mut unindexed = BTreeMap::new();
     let mut visit = |entry: Entry<'_>| match entry {
-        Entry::Row(sealed) => {
-            let row = sealed.open(&shared.log_keys.rows);
-            let head = decode_head(row.head(), row.born(), row.order());
-            if head.is_some_and(|(head, _)| head.kind == Kind::Object)
-                && !is_indexed(&tree, &gaps, &row.key())
+        Entry::Record(encrypted) => {
+            let record = encrypted.decrypt_unverified(&shared.log_keys.records);
+            let header = decode_header(record.header(), record.created_seq(), record.seq());
+            if header.is_some_and(|(header, _)| header.kind == RecordKind::Object)
+                && !is_indexed(&tree, &gaps, &record.index_key())
             {
-                unindexed.insert(row.key(), Register::from_bytes(row.register()));
+                unindexed.insert(
+                    record.index_key(),
+                    RecordKey::from_bytes(record.record_key()),
+                );
             }
         }
         Entry::Drop { key, .. } => {
-            unindexed.remove(&shared.log_keys.drops.show(key).unwrap_or_default());
+            unindexed.remove(
+                &shared
+                    .log_keys
+                    .drops
+                    .decrypt_with_mac(key)
+                    .unwrap_or_default(),
+            );
         }
         _ => {}
     };
     for segment in shared.segments.all() {
         let read = read_batches(shared, &segment, 0..u64::MAX, |batch| {
             let mut rest = batch.as_batch().body;
-            while let Some((entry, after)) = entry::take(rest) {
+            while let Some((entry, after)) = entry::decode(rest) {
                 visit(entry);
                 rest = after;
             }
@@ -61,8 +70,8 @@ pub(super) fn assess(shared: &Shared, cause: Option<&'static str>) -> Result<Opt
         });
         read.map_err(|error| from_io(&error))?;
     }
-    let mut objects: Vec<Register> = unindexed.into_values().flatten().collect();
-    objects.retain(|register| register.space() == Space::Objects);
+    let mut objects: Vec<RecordKey> = unindexed.into_values().flatten().collect();
+    objects.retain(|record_key| record_key.space() == KeySpace::Objects);
     objects.dedup();
     Ok(Some(Loss { cause, objects }))
 }

@@ -4,23 +4,23 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use types::{Epoch, Order, Slot};
+use types::{Epoch, SequenceNumber, Slot};
 
-use super::batch::PEERS;
-use super::bytes::{Fields, len32};
-use super::entry::Standing;
-use super::log::Position;
-use super::settled::Settled;
-use crate::contract::SettleMark;
+use super::batch::MAX_PEERS;
+use super::bytes::{FieldReader, len32};
+use super::entry::RebuildState;
+use super::log::LogPosition;
+use super::watermarks::Watermarks;
+use crate::api::CommitWatermark;
+use crate::encryption::{DriveKeys, SivKey};
 use crate::failpoint::Failpoints;
-use crate::fault::is_unreadable;
 use crate::index::RunMeta;
-use crate::sealing::{Key, Keys};
+use crate::os_error::is_unreadable;
 
 const MAGIC: [u8; 8] = *b"sarsenm1";
 const HASH_LEN: usize = 32;
 const PREFIX: &str = "MANIFEST-";
-const NEW: &str = "MANIFEST.new";
+const TEMP_NAME: &str = "MANIFEST.new";
 
 /// What the manifest knows of a segment that holds rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) struct SegmentState {
     /// Where its last batch ends.
     pub(super) used: u64,
     /// The number of its last batch.
-    pub(super) last: u64,
+    pub(super) last_batch: u64,
 }
 
 /// What a manifest says.
@@ -41,57 +41,62 @@ pub(super) struct Manifest {
     /// Counts manifests of this drive.
     pub(super) generation: u64,
     /// Whether the drive's answers vote.
-    pub(super) standing: Standing,
+    pub(super) rebuild_state: RebuildState,
     /// The number that the next run gets.
     pub(super) next_run: u64,
     /// Where to replay from: everything before is in the runs and in this manifest.
-    pub(super) replay: Position,
+    pub(super) replay: LogPosition,
     /// The stored fences, by slot.
     pub(super) fences: Vec<(Slot, Epoch)>,
     /// What is settled, and the positions of peers.
-    pub(super) settled: Settled,
+    pub(super) watermarks: Watermarks,
     /// The segments, as they were at `replay`.
     pub(super) segments: Vec<SegmentState>,
     /// The highest order in the runs, by slot.
-    pub(super) highest: Vec<(Slot, Order)>,
+    pub(super) max_seq: Vec<(Slot, SequenceNumber)>,
     /// The runs, newest first.
     pub(super) runs: Vec<RunMeta>,
 }
 
 impl Manifest {
     /// That of a drive which was never written to.
-    pub(super) fn empty(standing: Standing) -> Self {
+    pub(super) fn empty(rebuild_state: RebuildState) -> Self {
         Self {
             generation: 0,
-            standing,
+            rebuild_state,
             next_run: 1,
-            replay: Position {
+            replay: LogPosition {
                 segment: 1,
-                offset: super::segment::FIRST_BATCH,
-                next: 1,
-                chain: 0,
+                offset: super::segment::FIRST_BATCH_OFFSET,
+                next_batch: 1,
+                prev_crc: 0,
             },
             fences: Vec::new(),
-            settled: Settled::default(),
+            watermarks: Watermarks::default(),
             segments: Vec::new(),
-            highest: Vec::new(),
+            max_seq: Vec::new(),
             runs: Vec::new(),
         }
     }
 
-    pub(super) fn encode(&self, key: &Key) -> Vec<u8> {
+    pub(super) fn encode(&self, key: &SivKey) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         let number = |out: &mut Vec<u8>, number: u64| out.extend_from_slice(&number.to_le_bytes());
         let count =
             |out: &mut Vec<u8>, count: usize| out.extend_from_slice(&len32(count).to_le_bytes());
         number(&mut out, self.generation);
-        number(&mut out, u64::from(self.standing.code()));
+        number(&mut out, u64::from(self.rebuild_state.code()));
         number(&mut out, self.next_run);
-        let at = self.replay;
-        for field in [at.segment, u64::from(at.offset), at.next, at.chain] {
+        let pos = self.replay;
+        for field in [
+            pos.segment,
+            u64::from(pos.offset),
+            pos.next_batch,
+            pos.prev_crc,
+        ] {
             number(&mut out, field);
         }
-        for position in self.settled.peers() {
+        for position in self.watermarks.peers() {
             number(&mut out, *position);
         }
         count(&mut out, self.fences.len());
@@ -99,155 +104,155 @@ impl Manifest {
             out.extend_from_slice(&slot.number().to_le_bytes());
             number(&mut out, epoch.as_u64());
         }
-        let settled = self.settled.all();
-        count(&mut out, settled.floors.len());
-        for (slot, epoch) in &settled.floors {
+        let watermarks = self.watermarks.to_update();
+        count(&mut out, watermarks.floors.len());
+        for (slot, epoch) in &watermarks.floors {
             out.extend_from_slice(&slot.number().to_le_bytes());
             number(&mut out, epoch.as_u64());
         }
-        count(&mut out, settled.marks.len());
-        for mark in &settled.marks {
+        count(&mut out, watermarks.watermarks.len());
+        for mark in &watermarks.watermarks {
             out.extend_from_slice(&mark.slot.number().to_le_bytes());
-            for field in [mark.epoch.as_u64(), mark.settled, mark.complete] {
+            for field in [mark.epoch.as_u64(), mark.committed, mark.complete] {
                 number(&mut out, field);
             }
         }
         count(&mut out, self.segments.len());
         for segment in &self.segments {
-            for field in [segment.id, segment.live, segment.used, segment.last] {
+            for field in [segment.id, segment.live, segment.used, segment.last_batch] {
                 number(&mut out, field);
             }
         }
-        count(&mut out, self.highest.len());
-        for (slot, order) in &self.highest {
+        count(&mut out, self.max_seq.len());
+        for (slot, seq) in &self.max_seq {
             out.extend_from_slice(&slot.number().to_le_bytes());
-            out.extend_from_slice(&order.to_bytes());
+            out.extend_from_slice(&seq.to_bytes());
         }
         count(&mut out, self.runs.len());
-        self.runs.iter().for_each(|run| run.put(&mut out));
-        let hash = key.seal(&mut out, MAGIC.len(), &[]);
+        self.runs.iter().for_each(|run| run.encode(&mut out));
+        let hash = key.encrypt(&mut out, MAGIC.len(), &[]);
         out.extend_from_slice(&hash);
         out
     }
 
-    pub(super) fn decode(bytes: &[u8], key: &Key) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8], key: &SivKey) -> Option<Self> {
         let (body, hash) = bytes.split_last_chunk::<HASH_LEN>()?;
         let mut body = body.to_vec();
-        if !key.open(&mut body, MAGIC.len(), &[], hash) {
+        if !key.decrypt(&mut body, MAGIC.len(), &[], hash) {
             return None;
         }
-        let mut fields = Fields(&body);
+        let mut fields = FieldReader(&body);
         if fields.array()? != MAGIC {
             return None;
         }
         let generation = fields.u64()?;
-        let standing = Standing::from_code(u8::try_from(fields.u64()?).ok()?)?;
+        let rebuild_state = RebuildState::from_code(u8::try_from(fields.u64()?).ok()?)?;
         let next_run = fields.u64()?;
-        let replay = Position {
+        let replay = LogPosition {
             segment: fields.u64()?,
             offset: u32::try_from(fields.u64()?).ok()?,
-            next: fields.u64()?,
-            chain: fields.u64()?,
+            next_batch: fields.u64()?,
+            prev_crc: fields.u64()?,
         };
-        let mut settled = Settled::default();
-        for place in 0..PEERS {
-            settled.peer(u8::try_from(place).ok()?, fields.u64()?);
+        let mut watermarks = Watermarks::default();
+        for drive_index in 0..MAX_PEERS {
+            watermarks.record_peer(u8::try_from(drive_index).ok()?, fields.u64()?);
         }
-        let slot = |fields: &mut Fields<'_>| fields.u16().map(Slot::new);
-        let fences = take_list(&mut fields, |fields| {
+        let slot = |fields: &mut FieldReader<'_>| fields.u16().map(Slot::new);
+        let fences = decode_list(&mut fields, |fields| {
             Some((slot(fields)?, Epoch::from_u64(fields.u64()?)))
         })?;
         for _ in 0..fields.len()? {
             let floor = slot(&mut fields)?;
-            settled.floor(floor, Epoch::from_u64(fields.u64()?));
+            watermarks.raise_floor(floor, Epoch::from_u64(fields.u64()?));
         }
         for _ in 0..fields.len()? {
-            settled.mark(&SettleMark {
+            watermarks.advance(&CommitWatermark {
                 slot: slot(&mut fields)?,
                 epoch: Epoch::from_u64(fields.u64()?),
-                settled: fields.u64()?,
+                committed: fields.u64()?,
                 complete: fields.u64()?,
             });
         }
-        let segments = take_list(&mut fields, |fields| {
+        let segments = decode_list(&mut fields, |fields| {
             Some(SegmentState {
                 id: fields.u64()?,
                 live: fields.u64()?,
                 used: fields.u64()?,
-                last: fields.u64()?,
+                last_batch: fields.u64()?,
             })
         })?;
-        let highest = take_list(&mut fields, |fields| {
-            Some((slot(fields)?, Order::from_bytes(fields.array()?)))
+        let max_seq = decode_list(&mut fields, |fields| {
+            Some((slot(fields)?, SequenceNumber::from_bytes(fields.array()?)))
         })?;
-        let runs = take_list(&mut fields, |fields| {
-            let (run, rest) = RunMeta::take(fields.0)?;
+        let runs = decode_list(&mut fields, |fields| {
+            let (run, rest) = RunMeta::decode(fields.0)?;
             fields.0 = rest;
             Some(run)
         })?;
-        let end = fields.0.is_empty();
-        end.then_some(Self {
+        let at_end = fields.0.is_empty();
+        at_end.then_some(Self {
             generation,
-            standing,
+            rebuild_state,
             next_run,
             replay,
             fences,
-            settled,
+            watermarks,
             segments,
-            highest,
+            max_seq,
             runs,
         })
     }
 }
 
-fn take_list<T>(
-    fields: &mut Fields<'_>,
-    mut take: impl FnMut(&mut Fields<'_>) -> Option<T>,
+fn decode_list<T>(
+    fields: &mut FieldReader<'_>,
+    mut decode_item: impl FnMut(&mut FieldReader<'_>) -> Option<T>,
 ) -> Option<Vec<T>> {
     let count = fields.len()?;
     let mut list = Vec::new();
     for _ in 0..count {
-        list.push(take(fields)?);
+        list.push(decode_item(fields)?);
     }
     Some(list)
 }
 
 /// The manifests of a drive, in its index directory.
-pub(super) struct Manifests {
+pub(super) struct ManifestStore {
     directory: PathBuf,
-    key: Key,
+    key: SivKey,
     /// Whether each manifest is written twice, so that an unreadable one can be skipped.
     pub(super) is_duplicated: bool,
 }
 
 /// What was found at a start.
 #[derive(Debug)]
-pub(super) enum FoundManifest {
+pub(super) enum LoadedManifest {
     /// None: the drive was never written to, or all are gone.
-    Nothing,
+    Missing,
     /// The newest that reads well. A newer one that does not is overwritten by the next.
-    Sound(Box<Manifest>),
+    Valid(Box<Manifest>),
     /// There are some, the newest of this generation, and none reads well.
     Damaged(u64),
 }
 
-impl Manifests {
+impl ManifestStore {
     /// Those in `directory`.
-    pub(super) fn new(directory: &Path, keys: &Keys) -> Self {
+    pub(super) fn new(directory: &Path, keys: &DriveKeys) -> Self {
         Self {
             directory: directory.to_owned(),
-            key: keys.of("sarsen drive manifest v1"),
+            key: keys.derive("sarsen drive manifest v1"),
             is_duplicated: false,
         }
     }
 
     /// Reads the newest.
-    pub(super) fn find(&self) -> io::Result<FoundManifest> {
+    pub(super) fn load(&self) -> io::Result<LoadedManifest> {
         let generations = self.generations()?;
         let mut unreadable = Ok(());
         for generation in &generations {
             match self.read(*generation) {
-                Ok(Some(manifest)) => return Ok(FoundManifest::Sound(Box::new(manifest))),
+                Ok(Some(manifest)) => return Ok(LoadedManifest::Valid(Box::new(manifest))),
                 Ok(None) => {}
                 Err(error) if self.is_duplicated && is_unreadable(&error) => {
                     unreadable = Err(error)
@@ -257,8 +262,8 @@ impl Manifests {
         }
         unreadable?;
         Ok(match generations.first() {
-            None => FoundManifest::Nothing,
-            Some(newest) => FoundManifest::Damaged(*newest),
+            None => LoadedManifest::Missing,
+            Some(newest) => LoadedManifest::Damaged(*newest),
         })
     }
 
@@ -299,17 +304,17 @@ impl Manifests {
 
     /// Makes a manifest durable as the newest, and removes all but the one before it.
     pub(super) fn write(&self, manifest: &Manifest, failpoints: &Failpoints) -> io::Result<()> {
-        let new = self.directory.join(NEW);
-        let mut file = File::create(&new)?;
+        let temp_path = self.directory.join(TEMP_NAME);
+        let mut file = File::create(&temp_path)?;
         file.write_all(&manifest.encode(&self.key))?;
         file.sync_all()?;
         failpoints.hit("manifest.before-rename");
-        fs::rename(&new, self.path(manifest.generation))?;
+        fs::rename(&temp_path, self.path(manifest.generation))?;
         File::open(&self.directory)?.sync_all()?;
         failpoints.hit("manifest.after-rename");
-        let kept = manifest.generation.saturating_sub(1)..=manifest.generation;
+        let retained = manifest.generation.saturating_sub(1)..=manifest.generation;
         for old in self.generations()? {
-            if !kept.contains(&old) {
+            if !retained.contains(&old) {
                 fs::remove_file(self.path(old))?;
             }
         }
@@ -317,7 +322,7 @@ impl Manifests {
     }
 
     /// `false` if there surely is no file of that generation.
-    pub(super) fn may_have(&self, generation: u64) -> bool {
+    pub(super) fn may_exist(&self, generation: u64) -> bool {
         self.path(generation).try_exists().unwrap_or(true)
     }
 
@@ -329,44 +334,44 @@ impl Manifests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::Scratch;
+    use crate::encryption::tests::keys;
+    use crate::files::TempDir;
     use crate::index::RunId;
-    use crate::sealing::tests::keys;
 
     fn sample(generation: u64) -> Manifest {
         let slot = Slot::new(9);
-        let mut settled = Settled::default();
-        settled.mark(&SettleMark {
+        let mut watermarks = Watermarks::default();
+        watermarks.advance(&CommitWatermark {
             slot,
             epoch: Epoch::new(1, 5),
-            settled: 7,
+            committed: 7,
             complete: 6,
         });
-        settled.floor(slot, Epoch::new(1, 2));
-        settled.peer(3, 99);
+        watermarks.raise_floor(slot, Epoch::new(1, 2));
+        watermarks.record_peer(3, 99);
         Manifest {
             generation,
-            standing: Standing::Joining,
+            rebuild_state: RebuildState::Rebuilding,
             next_run: 4,
-            replay: Position {
+            replay: LogPosition {
                 segment: 3,
                 offset: 8192,
-                next: 12,
-                chain: 0xabc,
+                next_batch: 12,
+                prev_crc: 0xabc,
             },
             fences: vec![(slot, Epoch::new(1, 5)), (Slot::new(10), Epoch::new(1, 6))],
-            settled,
+            watermarks,
             segments: vec![SegmentState {
                 id: 2,
                 live: 5,
                 used: 6,
-                last: 7,
+                last_batch: 7,
             }],
-            highest: vec![(slot, Order::new(Epoch::new(1, 5), 8))],
+            max_seq: vec![(slot, SequenceNumber::new(Epoch::new(1, 5), 8))],
             runs: vec![RunMeta {
                 id: RunId(3),
                 entries: 1,
-                marks: 0,
+                deletions: 0,
                 bytes: 500,
                 first: (*b"a").into(),
                 last: (*b"b").into(),
@@ -374,54 +379,54 @@ mod tests {
         }
     }
 
-    fn manifests(scratch: &Scratch) -> Manifests {
-        Manifests::new(scratch.path(), &keys(1, 2))
+    fn manifests(dir: &TempDir) -> ManifestStore {
+        ManifestStore::new(dir.path(), &keys(1, 2))
     }
 
     #[test]
-    fn no_flipped_or_cut_byte_passes() {
-        let key = keys(1, 2).of("a");
-        for manifest in [Manifest::empty(Standing::Voting), sample(3)] {
+    fn rejects_corrupt_or_truncated_manifest() {
+        let key = keys(1, 2).derive("a");
+        for manifest in [Manifest::empty(RebuildState::InSync), sample(3)] {
             let bytes = manifest.encode(&key);
             assert_eq!(Manifest::decode(&bytes, &key), Some(manifest));
-            assert_eq!(Manifest::decode(&bytes, &keys(1, 3).of("a")), None);
-            for at in 0..bytes.len() {
+            assert_eq!(Manifest::decode(&bytes, &keys(1, 3).derive("a")), None);
+            for pos in 0..bytes.len() {
                 let mut bad = bytes.clone();
-                bad[at] ^= 1;
+                bad[pos] ^= 1;
                 assert_eq!(Manifest::decode(&bad, &key), None);
-                assert_eq!(Manifest::decode(&bytes[..at], &key), None);
+                assert_eq!(Manifest::decode(&bytes[..pos], &key), None);
             }
         }
     }
 
     #[test]
-    fn the_one_before_serves_when_the_newest_is_damaged() {
-        let scratch = Scratch::new();
-        let manifests = manifests(&scratch);
-        assert!(matches!(manifests.find(), Ok(FoundManifest::Nothing)));
+    fn falls_back_to_previous_manifest_when_newest_is_damaged() {
+        let dir = TempDir::new();
+        let manifests = manifests(&dir);
+        assert!(matches!(manifests.load(), Ok(LoadedManifest::Missing)));
         for generation in 1..=4 {
             manifests
                 .write(&sample(generation), &Failpoints::default())
                 .unwrap();
         }
-        let found = |expected: u64| match manifests.find().unwrap() {
-            FoundManifest::Sound(manifest) => assert_eq!(*manifest, sample(expected)),
+        let assert_loads = |expected: u64| match manifests.load().unwrap() {
+            LoadedManifest::Valid(manifest) => assert_eq!(*manifest, sample(expected)),
             other => panic!("{other:?}"),
         };
-        found(4);
-        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 2);
+        assert_loads(4);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         fs::write(manifests.path(4), b"junk").unwrap();
-        found(3);
+        assert_loads(3);
         // A copy under another name is not that generation.
         fs::copy(manifests.path(3), manifests.path(9)).unwrap();
-        found(3);
+        assert_loads(3);
         fs::write(manifests.path(3), b"").unwrap();
-        assert!(matches!(manifests.find(), Ok(FoundManifest::Damaged(9))));
+        assert!(matches!(manifests.load(), Ok(LoadedManifest::Damaged(9))));
         for generation in [10, 11] {
             manifests
                 .write(&sample(generation), &Failpoints::default())
                 .unwrap();
-            found(generation);
+            assert_loads(generation);
         }
         assert_eq!(manifests.generations().unwrap(), [11, 10], "no damaged one");
     }

@@ -5,51 +5,51 @@
 
 mod batch;
 mod bytes;
+mod checkpoint;
 mod committer;
+mod compactor;
 #[cfg(test)]
 mod crash_tests;
+#[cfg(test)]
+mod disk_full_tests;
 mod entry;
 mod flusher;
-#[cfg(test)]
-mod full_tests;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
-mod head;
 mod health;
-mod held;
-mod keeper;
+mod index_value;
 mod keys;
 mod latency;
 mod local;
 mod log;
+mod log_record;
 mod loss;
 mod manifest;
+#[cfg(test)]
+mod missing_file_tests;
 mod open;
 mod options;
 mod orphans;
 mod parity;
+mod pins;
 mod prepare;
 mod queue;
 mod read;
 mod replay;
 mod reserve;
-mod row;
 mod salvage;
 mod segment;
-mod settled;
 mod shared;
 #[cfg(test)]
 mod standalone_tests;
 mod stats;
 #[cfg(test)]
 mod tests;
-mod tidier;
 mod tree;
-#[cfg(test)]
-mod vanish_tests;
 mod verifier;
+mod watermarks;
 
-pub use entry::Standing;
+pub use entry::RebuildState;
 pub use local::LocalDrive;
 pub use loss::Loss;
 pub use options::{DamagePolicy, Limits, Options};

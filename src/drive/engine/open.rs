@@ -8,75 +8,79 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, Once, RwLock};
-use types::{Epoch, Order, Slot};
+use types::{Epoch, SequenceNumber, Slot};
 
 use super::batch::{Batch, HEADER_LEN};
-use super::committer::{Beginning, Crowd};
-use super::entry::{self, Entry, Standing};
-use super::head;
+use super::checkpoint::{Checkpointer, run_path, runs_directory, sync_directory};
+use super::committer::{CommitterInit, PruneQueue};
+use super::entry::{self, Entry, RebuildState};
 use super::health::Health;
-use super::held::Held;
-use super::keeper::{Keeper, run_path, runs_directory, sync_directory};
+use super::index_value;
 use super::keys;
-use super::log::{Log, Position};
-use super::manifest::{FoundManifest, Manifest, Manifests};
+use super::log::{LogPosition, LogWriter};
+use super::log_record::{EncryptedRecord, FreedSpace};
+use super::manifest::{LoadedManifest, Manifest, ManifestStore};
 use super::options::{DamagePolicy, Options};
-use super::replay::{Replayed, replay};
-use super::reserve::Reserve;
-use super::row::{Freed, SealedRow};
-use super::segment::{FIRST_BATCH, Purpose, SPARES, Segment, Segments};
-use super::settled::Settled;
-use super::shared::{Chores, LogKeys, Shared};
+use super::pins::FilePins;
+use super::replay::{ReplayOutcome, replay};
+use super::reserve::SpaceReserve;
+use super::segment::{FIRST_BATCH_OFFSET, Segment, Segments, TARGET_SPARES, WritePurpose};
+use super::shared::{BackgroundTasks, LogKeys, Shared};
 use super::tree::Tree;
-use crate::contract::{Error, Identity};
+use super::watermarks::Watermarks;
+use crate::api::{Error, Identity};
+use crate::encryption::DriveKeys;
 use crate::failpoint::Failpoints;
-use crate::fault::from_io;
-use crate::files::{Access, Root, ShardFiles};
-use crate::index::{BlockCache, Memtable, Run, RunSeal, copy_path};
-use crate::register::Register;
-use crate::sealing::Keys;
+use crate::files::{DriveRoot, MountMode, ShardFiles};
+use crate::index::{BlockCache, Memtable, Run, RunKeys, copy_path};
+use crate::os_error::from_io;
+use crate::record_key::RecordKey;
 
 /// A drive whose state was read, and whose threads do not run yet.
-pub(super) struct Opened {
+pub(super) struct RecoveredDrive {
     pub(super) shared: Arc<Shared>,
-    pub(super) keeper: Keeper,
+    pub(super) checkpointer: Checkpointer,
     /// `None` on a read-only mount.
-    pub(super) beginning: Option<Beginning>,
+    pub(super) committer_init: Option<CommitterInit>,
     /// Why a part of what the drive held may be lost.
     pub(super) damage: Option<&'static str>,
 }
 
 /// What the tail of the log adds to the manifest.
-struct State {
+struct RecoveryState {
     log_keys: LogKeys,
-    seal: RunSeal,
+    run_keys: RunKeys,
     table: Memtable,
     fences: Vec<Epoch>,
-    highest: Vec<Order>,
-    settled: Settled,
-    standing: Standing,
-    live: BTreeMap<u64, i128>,
-    recent: Vec<Recent>,
-    bytes: u64,
+    max_seq: Vec<SequenceNumber>,
+    watermarks: Watermarks,
+    rebuild_state: RebuildState,
+    live_deltas: BTreeMap<u64, i128>,
+    records: Vec<ReplayedRecord>,
+    replay_bytes: u64,
 }
 
 /// A row of the tail.
-struct Recent {
+struct ReplayedRecord {
     slot: Slot,
-    order: Order,
-    register: Register,
+    seq: SequenceNumber,
+    record_key: RecordKey,
     /// Whether the tail had a row of the register before.
-    crowded: bool,
+    has_earlier: bool,
 }
 
 /// Opens the drive at `path`.
-pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Result<Opened, Error> {
-    let root = Root::open(path, expected)?;
+pub(super) fn open(
+    path: &Path,
+    expected: &Identity,
+    options: &Options,
+) -> Result<RecoveredDrive, Error> {
+    let root = DriveRoot::open(path, expected)?;
     let keys = root.formatted().keys(&options.secret);
     let keys = keys.ok_or_else(|| Error::Offline("it is sealed with another secret".into()))?;
     let writable = is_writable(&root, options);
-    let failpoints = options.failpoints.of(expected.place);
-    let shards = ShardFiles::open(&root, &keys)?.keeping_open(options.limits.open_files);
+    let failpoints = options.failpoints.for_drive(expected.drive_index);
+    let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     let index = path.join("index");
     let runs = runs_directory(&index);
@@ -85,18 +89,18 @@ pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Resul
     let io = |error: io::Error| from_io(&error);
     let segments = open_log(&root, &index, options).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
-    let mut manifests = Manifests::new(&index, &keys);
+    let mut manifests = ManifestStore::new(&index, &keys);
     manifests.is_duplicated = root.formatted().is_standalone();
-    let (mut manifest, mut damage) = find_manifest(&manifests, &ids, options)?;
-    refuse_loss(&root, options, damage)?;
-    let reserve = Reserve::open(&index, root.space()?.total);
+    let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
+    check_damage_policy(&root, options, damage)?;
+    let reserve = SpaceReserve::open(&index, root.space()?.total);
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
-        reserve.lend(|| manifests.write(&manifest, &failpoints).map_err(io))?;
+        reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
     }
-    let mut state = State::from_manifest(&manifest, &keys);
+    let mut state = RecoveryState::from_manifest(&manifest, &keys);
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
-    let opened_runs = open_runs(&runs, &mut manifest, &state.seal, &cache, &mut damage)?;
+    let opened_runs = open_runs(&runs, &mut manifest, &state.run_keys, &cache, &mut damage)?;
     let ids = open_segments(&segments, &manifest, &ids, writable).map_err(io)?;
     // Runs without copies are from a build that wrote no parity either.
     let has_parity = opened_runs.is_empty() || opened_runs.iter().any(|run| run.has_copy());
@@ -111,45 +115,51 @@ pub(super) fn open(path: &Path, expected: &Identity, options: &Options) -> Resul
     );
     let mut replayed = replayed.map_err(io)?;
     let damage = damage.or(replayed.damage);
-    refuse_loss(&root, options, damage)?;
-    let behind = replayed.end.next <= options.position;
-    replayed.end.next = replayed.end.next.max(options.position + 1);
+    check_damage_policy(&root, options, damage)?;
+    let behind = replayed.end.next_batch <= options.expected_position;
+    replayed.end.next_batch = replayed.end.next_batch.max(options.expected_position + 1);
     let behind = behind.then_some("it knows less than its peers remember of it");
     // A replacement is always behind the drive that it replaces.
-    let is_new = damage.is_none() && state.standing == Standing::Joining && opened_runs.is_empty();
-    let damage = state.note_damage(damage.or(behind), is_new, options);
+    let is_new = damage.is_none()
+        && state.rebuild_state == RebuildState::Rebuilding
+        && opened_runs.is_empty();
+    let damage = state.apply_damage(damage.or(behind), is_new, options);
     if writable && manifests.is_duplicated && damage.is_none() {
         refresh_manifests(&root, &manifests, &mut manifest, &failpoints);
     }
     if writable {
-        remove_strays(&runs, &manifest).map_err(io)?;
+        remove_unlisted_runs(&runs, &manifest).map_err(io)?;
     }
     let end = replayed.end;
-    let active = finish_log(&segments, replayed, writable).map_err(io)?;
-    keep_readable(&segments, &manifest, &ids).map_err(io)?;
-    state.count_live(&segments);
+    let active = prepare_active_segment(&segments, replayed, writable).map_err(io)?;
+    open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
+    state.update_live_bytes(&segments);
     let shared =
-        Arc::new(state.shared(expected, options, root, shards, segments, opened_runs, end));
+        Arc::new(state.build_shared(expected, options, root, shards, segments, opened_runs, end));
     shared
-        .chores
-        .look(|chores| chores.damaged = damage.is_some());
-    let beginning = active.map(|active| state.beginning(&shared, active, end));
+        .tasks
+        .with_state(|tasks| tasks.damaged = damage.is_some());
+    let committer_init = active.map(|active| state.into_committer_init(&shared, active, end));
     let files = (manifests, runs, reserve);
-    let keeper = Keeper::new(Arc::clone(&shared), files, cache, manifest);
-    Ok(Opened {
+    let checkpointer = Checkpointer::new(Arc::clone(&shared), files, cache, manifest);
+    Ok(RecoveredDrive {
         shared,
-        keeper,
-        beginning,
+        checkpointer,
+        committer_init,
         damage,
     })
 }
 
-fn is_writable(root: &Root, options: &Options) -> bool {
-    root.access() == Access::Writable && options.on_damage != DamagePolicy::Inspect
+fn is_writable(root: &DriveRoot, options: &Options) -> bool {
+    root.access() == MountMode::Writable && options.on_damage != DamagePolicy::Inspect
 }
 
 /// Fails if opening would discard data that no other drive has, unless the caller allows that.
-fn refuse_loss(root: &Root, options: &Options, damage: Option<&str>) -> Result<(), Error> {
+fn check_damage_policy(
+    root: &DriveRoot,
+    options: &Options,
+    damage: Option<&str>,
+) -> Result<(), Error> {
     let refuses = root.formatted().is_standalone() && options.on_damage == DamagePolicy::Refuse;
     match damage.filter(|_| refuses) {
         None => Ok(()),
@@ -162,8 +172,8 @@ fn refuse_loss(root: &Root, options: &Options, damage: Option<&str>) -> Result<(
 
 /// Replaces the other retained manifest, which may be older or damaged, by a copy of this one.
 fn refresh_manifests(
-    root: &Root,
-    manifests: &Manifests,
+    root: &DriveRoot,
+    manifests: &ManifestStore,
     manifest: &mut Manifest,
     failpoints: &Failpoints,
 ) {
@@ -174,7 +184,7 @@ fn refresh_manifests(
 }
 
 /// Creates the directories below `index` and opens that of the log.
-fn open_log(root: &Root, index: &Path, options: &Options) -> io::Result<Segments> {
+fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Segments> {
     let (log, runs) = (index.join("log"), runs_directory(index));
     let writable = is_writable(root, options);
     if writable {
@@ -193,23 +203,25 @@ fn open_log(root: &Root, index: &Path, options: &Options) -> io::Result<Segments
 }
 
 /// The manifest to begin with, and what is wrong if it is not the newest there should be.
-fn find_manifest(
-    manifests: &Manifests,
+fn load_manifest(
+    manifests: &ManifestStore,
     segments: &[u64],
     options: &Options,
 ) -> Result<(Manifest, Option<&'static str>), Error> {
-    let lost = |newest, damage| {
-        let mut manifest = Manifest::empty(Standing::Joining);
+    let fallback = |newest, damage| {
+        let mut manifest = Manifest::empty(RebuildState::Rebuilding);
         manifest.generation = newest;
         // What is in the log is all that is left: it is read from its first segment on.
         manifest.replay.segment = segments.first().copied().unwrap_or(1);
         (manifest, Some(damage))
     };
-    Ok(match manifests.find().map_err(|error| from_io(&error))? {
-        FoundManifest::Sound(manifest) => (*manifest, None),
-        FoundManifest::Damaged(newest) => lost(newest, "no manifest reads well"),
-        FoundManifest::Nothing if segments.is_empty() => (Manifest::empty(options.fresh), None),
-        FoundManifest::Nothing => lost(0, "the manifest is missing"),
+    Ok(match manifests.load().map_err(|error| from_io(&error))? {
+        LoadedManifest::Valid(manifest) => (*manifest, None),
+        LoadedManifest::Damaged(newest) => fallback(newest, "no manifest reads well"),
+        LoadedManifest::Missing if segments.is_empty() => {
+            (Manifest::empty(options.initial_state), None)
+        }
+        LoadedManifest::Missing => fallback(0, "the manifest is missing"),
     })
 }
 
@@ -217,17 +229,22 @@ fn find_manifest(
 fn open_runs(
     directory: &Path,
     manifest: &mut Manifest,
-    seal: &RunSeal,
+    run_keys: &RunKeys,
     cache: &Arc<BlockCache>,
     damage: &mut Option<&'static str>,
 ) -> Result<Vec<Arc<Run>>, Error> {
     let mut runs = Vec::new();
     let mut lost = HashSet::new();
     for meta in &manifest.runs {
-        match Run::open(&run_path(directory, meta.id), meta, seal, Arc::clone(cache)) {
+        match Run::open(
+            &run_path(directory, meta.id),
+            meta,
+            run_keys,
+            Arc::clone(cache),
+        ) {
             Ok(run) => runs.push(Arc::new(run)),
-            Err(Error::Corrupt(why)) => {
-                *damage = damage.or(Some(why));
+            Err(Error::Corrupt(reason)) => {
+                *damage = damage.or(Some(reason));
                 lost.insert(meta.id);
             }
             Err(Error::Io(io::ErrorKind::NotFound)) => {
@@ -242,7 +259,7 @@ fn open_runs(
 }
 
 /// Removes runs that an interrupted flush or merge left.
-fn remove_strays(directory: &Path, manifest: &Manifest) -> io::Result<()> {
+fn remove_unlisted_runs(directory: &Path, manifest: &Manifest) -> io::Result<()> {
     let listed: HashSet<_> = manifest
         .runs
         .iter()
@@ -266,32 +283,40 @@ fn open_segments(
     ids: &[u64],
     writable: bool,
 ) -> io::Result<Vec<u64>> {
-    let begin = manifest.replay.segment;
+    let replay_start = manifest.replay.segment;
     let listed: BTreeMap<u64, _> = manifest
         .segments
         .iter()
         .map(|state| (state.id, state))
         .collect();
-    for id in ids.iter().copied().filter(|id| *id < begin) {
+    for id in ids.iter().copied().filter(|id| *id < replay_start) {
         match listed.get(&id) {
-            Some(state) => segments.open_sealed(id, state.live, state.used, state.last)?,
+            Some(state) => segments.open_immutable(id, state.live, state.used, state.last_batch)?,
             // Collected, and then the server stopped.
             None if writable => segments.remove(id)?,
             None => {}
         }
     }
-    Ok(ids.iter().copied().filter(|id| *id >= begin).collect())
+    Ok(ids
+        .iter()
+        .copied()
+        .filter(|id| *id >= replay_start)
+        .collect())
 }
 
 /// Rows are read on from a segment that the manifest lists, though its header is damaged.
-fn keep_readable(segments: &Segments, manifest: &Manifest, tail: &[u64]) -> io::Result<()> {
+fn open_damaged_segments(
+    segments: &Segments,
+    manifest: &Manifest,
+    tail_ids: &[u64],
+) -> io::Result<()> {
     let listed = manifest.segments.iter();
-    for state in listed.filter(|state| tail.contains(&state.id)) {
-        if segments.find(state.id).is_none() {
+    for state in listed.filter(|state| tail_ids.contains(&state.id)) {
+        if segments.get(state.id).is_none() {
             // What is live in it is counted with the tail.
-            segments.open_sealed(state.id, 0, state.used, state.last)?;
-            if let Some(segment) = segments.find(state.id) {
-                segment.doubted.store(true, Ordering::Relaxed);
+            segments.open_immutable(state.id, 0, state.used, state.last_batch)?;
+            if let Some(segment) = segments.get(state.id) {
+                segment.suspect.store(true, Ordering::Relaxed);
             }
         }
     }
@@ -299,9 +324,9 @@ fn keep_readable(segments: &Segments, manifest: &Manifest, tail: &[u64]) -> io::
 }
 
 /// Readies the segment that the next batch goes to; `None` on a read-only mount.
-fn finish_log(
+fn prepare_active_segment(
     segments: &Segments,
-    replayed: Replayed,
+    replayed: ReplayOutcome,
     writable: bool,
 ) -> io::Result<Option<(Arc<Segment>, u32)>> {
     if let Some(active) = &replayed.active {
@@ -317,15 +342,15 @@ fn finish_log(
     let active = match replayed.active {
         Some(active) => Some((active, replayed.end.offset)),
         None => {
-            if segments.spares() == 0 {
-                segments.prepare_new()?;
+            if segments.spare_count() == 0 {
+                segments.create_spare()?;
             }
-            let first = segments.next(Purpose::Upkeep);
-            first.map(|first| (first, FIRST_BATCH))
+            let first = segments.activate_spare(WritePurpose::Maintenance);
+            first.map(|first| (first, FIRST_BATCH_OFFSET))
         }
     };
-    while segments.spares() < SPARES {
-        match segments.prepare_new() {
+    while segments.spare_count() < TARGET_SPARES {
+        match segments.create_spare() {
             // What is deleted makes room.
             Err(error) if from_io(&error) == Error::Full => break,
             prepared => prepared?,
@@ -334,8 +359,8 @@ fn finish_log(
     Ok(active)
 }
 
-impl State {
-    fn from_manifest(manifest: &Manifest, keys: &Keys) -> Self {
+impl RecoveryState {
+    fn from_manifest(manifest: &Manifest, keys: &DriveKeys) -> Self {
         let count = usize::from(Slot::COUNT);
         let mut fences = vec![Epoch::default(); count];
         for (slot, epoch) in &manifest.fences {
@@ -343,69 +368,75 @@ impl State {
                 *fence = *epoch;
             }
         }
-        let mut highest = vec![Order::ZERO; count];
-        for (slot, order) in &manifest.highest {
-            if let Some(highest) = highest.get_mut(slot.index()) {
-                *highest = *order;
+        let mut max_seq = vec![SequenceNumber::ZERO; count];
+        for (slot, seq) in &manifest.max_seq {
+            if let Some(max_seq) = max_seq.get_mut(slot.index()) {
+                *max_seq = *seq;
             }
         }
-        let mut live = BTreeMap::new();
+        let mut live_deltas = BTreeMap::new();
         for segment in manifest
             .segments
             .iter()
             .filter(|segment| segment.id >= manifest.replay.segment)
         {
-            live.insert(segment.id, i128::from(segment.live));
+            live_deltas.insert(segment.id, i128::from(segment.live));
         }
         Self {
             log_keys: LogKeys::new(keys),
-            seal: RunSeal::new(keys),
+            run_keys: RunKeys::new(keys),
             table: Memtable::default(),
             fences,
-            highest,
-            settled: manifest.settled.clone(),
-            standing: manifest.standing,
-            live,
-            recent: Vec::new(),
-            bytes: 0,
+            max_seq,
+            watermarks: manifest.watermarks.clone(),
+            rebuild_state: manifest.rebuild_state,
+            live_deltas,
+            records: Vec::new(),
+            replay_bytes: 0,
         }
     }
 
     /// Takes in a batch; `None` if an entry of it does not parse.
     fn apply(&mut self, batch: &Batch<'_>, segment: &Segment, offset: u32) -> Option<()> {
-        self.bytes += u64::from(batch.header.len);
-        for (place, position) in (0..).zip(&batch.header.peers) {
-            self.settled.peer(place, *position);
+        self.replay_bytes += u64::from(batch.header.len);
+        for (drive_index, position) in (0..).zip(&batch.header.peers) {
+            self.watermarks.record_peer(drive_index, *position);
         }
         let mut rest = batch.body;
         while !rest.is_empty() {
-            let at = usize::try_from(offset).ok()? + HEADER_LEN + batch.body.len() - rest.len();
-            let (entry, after) = entry::take(rest)?;
+            let entry_offset =
+                usize::try_from(offset).ok()? + HEADER_LEN + batch.body.len() - rest.len();
+            let (entry, after) = entry::decode(rest)?;
             rest = after;
             match entry {
-                Entry::Row(row) => self.row(&row, segment.id, u32::try_from(at).ok()?)?,
+                Entry::Record(record) => {
+                    self.apply_record(&record, segment.id, u32::try_from(entry_offset).ok()?)?
+                }
                 Entry::Fence(slot, epoch) => {
                     let fence = self.fences.get_mut(slot.index())?;
                     *fence = epoch.max(*fence);
                 }
-                Entry::Mark(mark) => {
-                    self.settled.mark(&mark);
+                Entry::Watermark(mark) => {
+                    self.watermarks.advance(&mark);
                 }
                 Entry::Floor(slot, epoch) => {
-                    self.settled.floor(slot, epoch);
+                    self.watermarks.raise_floor(slot, epoch);
                 }
                 Entry::Drop { key, freed } => {
-                    self.table.insert(&self.log_keys.drops.show(key)?, None);
+                    self.table
+                        .insert(&self.log_keys.drops.decrypt_with_mac(key)?, None);
                     self.free(freed);
                 }
                 Entry::Meta { key, value } => {
                     let value = match value {
-                        Some(hidden) => Some(keys::meta_value(&self.log_keys.values.show(hidden)?)),
+                        Some(encrypted) => Some(keys::meta_value(
+                            &self.log_keys.values.decrypt_with_mac(encrypted)?,
+                        )),
                         None => None,
                     };
                     self.table.insert(&keys::meta_key(key), value.as_deref());
                 }
-                Entry::Standing(standing) => self.standing = standing,
+                Entry::RebuildState(rebuild_state) => self.rebuild_state = rebuild_state,
                 Entry::File(data, generation) => {
                     let value = generation.map(keys::file_value);
                     self.table.insert(&keys::file_key(data), value.as_deref());
@@ -415,38 +446,45 @@ impl State {
         Some(())
     }
 
-    fn row(&mut self, sealed: &SealedRow<'_>, segment: u64, offset: u32) -> Option<()> {
-        let (row, at) = (
-            sealed.open(&self.log_keys.rows),
-            sealed.location(segment, offset),
+    fn apply_record(
+        &mut self,
+        encrypted: &EncryptedRecord<'_>,
+        segment: u64,
+        offset: u32,
+    ) -> Option<()> {
+        let (record, location) = (
+            encrypted.decrypt_unverified(&self.log_keys.records),
+            encrypted.location(segment, offset),
         );
-        let order = row.order();
-        let (_, slot) = head::decode_head(row.head(), row.born(), order)?;
-        let crowded = self.table.has_prefix(row.register());
-        self.table
-            .insert(&row.key(), Some(&head::encode_value(row.head(), at)));
-        *self.live.entry(segment).or_default() += i128::from(at.bytes());
-        sealed
+        let seq = record.seq();
+        let (_, slot) = index_value::decode_header(record.header(), record.created_seq(), seq)?;
+        let has_earlier = self.table.has_prefix(record.record_key());
+        self.table.insert(
+            &record.index_key(),
+            Some(&index_value::encode_value(record.header(), location)),
+        );
+        *self.live_deltas.entry(segment).or_default() += i128::from(location.bytes());
+        encrypted
             .replaces
             .into_iter()
             .for_each(|freed| self.free(freed));
-        let highest = self.highest.get_mut(slot.index())?;
-        *highest = order.max(*highest);
-        self.recent.push(Recent {
+        let max_seq = self.max_seq.get_mut(slot.index())?;
+        *max_seq = seq.max(*max_seq);
+        self.records.push(ReplayedRecord {
             slot,
-            order,
-            register: Register::from_bytes(row.register())?,
-            crowded,
+            seq,
+            record_key: RecordKey::from_bytes(record.record_key())?,
+            has_earlier,
         });
         Some(())
     }
 
-    fn free(&mut self, freed: Freed) {
-        *self.live.entry(freed.segment).or_default() -= i128::from(freed.bytes);
+    fn free(&mut self, freed: FreedSpace) {
+        *self.live_deltas.entry(freed.segment).or_default() -= i128::from(freed.bytes);
     }
 
     /// Applies the damage found at startup to the drive's standing, and returns what to report.
-    fn note_damage(
+    fn apply_damage(
         &mut self,
         damage: Option<&'static str>,
         is_new: bool,
@@ -454,18 +492,18 @@ impl State {
     ) -> Option<&'static str> {
         if options.on_damage == DamagePolicy::Inspect {
             // A read-only drive that is joining would reject reads.
-            let standing = std::mem::replace(&mut self.standing, Standing::Voting);
-            let is_incomplete = standing == Standing::Joining;
+            let rebuild_state = std::mem::replace(&mut self.rebuild_state, RebuildState::InSync);
+            let is_incomplete = rebuild_state == RebuildState::Rebuilding;
             return damage.or(is_incomplete.then_some("damaged metadata was discarded earlier"));
         }
-        self.distrust(damage?, is_new);
+        self.require_rebuild(damage?, is_new);
         // Even an empty table is then flushed: the next start begins behind the damage.
-        self.bytes = self.bytes.max(1);
+        self.replay_bytes = self.replay_bytes.max(1);
         damage
     }
 
     /// A part of what the drive held may be lost: it does not vote until it is rebuilt.
-    fn distrust(&mut self, damage: &'static str, is_new: bool) {
+    fn require_rebuild(&mut self, damage: &'static str, is_new: bool) {
         if is_new {
             tracing::info!("new drive, rebuilding");
         } else {
@@ -474,22 +512,22 @@ impl State {
                 "drive is damaged: it does not vote until it is rebuilt"
             );
         }
-        self.standing = Standing::Joining;
+        self.rebuild_state = RebuildState::Rebuilding;
         // What was settled rests on rows that may be lost.
-        self.settled.distrust();
+        self.watermarks.clear();
     }
 
     /// What the drive's threads share.
     #[expect(clippy::too_many_arguments, reason = "each is a part of it, made once")]
-    fn shared(
+    fn build_shared(
         &mut self,
         identity: &Identity,
         options: &Options,
-        root: Root,
+        root: DriveRoot,
         shards: Arc<ShardFiles>,
         segments: Segments,
         runs: Vec<Arc<Run>>,
-        end: Position,
+        end: LogPosition,
     ) -> Shared {
         let writable = is_writable(&root, options);
         let active = Arc::new(RwLock::new(std::mem::take(&mut self.table)));
@@ -504,34 +542,34 @@ impl State {
             shards,
             segments: Arc::new(segments),
             tree: RwLock::new(Arc::new(tree)),
-            seal: self.seal.clone(),
+            run_keys: self.run_keys.clone(),
             log_keys: self.log_keys.clone(),
             fences: self
                 .fences
                 .iter()
                 .map(|fence| AtomicU64::new(fence.as_u64()))
                 .collect(),
-            settled: RwLock::new(self.settled.clone()),
-            told: Mutex::default(),
+            watermarks: RwLock::new(self.watermarks.clone()),
+            unsynced_watermarks: Mutex::default(),
             queue: super::queue::Queue::default(),
-            health: Health::new(self.standing, !writable, options.limits.timeouts),
-            chores: Chores::default(),
+            health: Health::new(self.rebuild_state, !writable, options.limits.max_timeouts),
+            tasks: BackgroundTasks::default(),
             counters: super::stats::Counters::default(),
-            failpoints: options.failpoints.of(identity.place),
-            position: AtomicU64::new(end.next - 1),
-            reached: AtomicU64::new(0),
-            peers: Mutex::new(*self.settled.peers()),
-            doomed: Mutex::default(),
-            held: Held::default(),
-            found_bare: Once::new(),
-            batch: Mutex::new(()),
+            failpoints: options.failpoints.for_drive(identity.drive_index),
+            position: AtomicU64::new(end.next_batch - 1),
+            predecessor_position: AtomicU64::new(0),
+            peers: Mutex::new(*self.watermarks.peers()),
+            obsolete_files: Mutex::default(),
+            pins: FilePins::default(),
+            log_loss_reported: Once::new(),
+            batch_lock: Mutex::new(()),
         }
     }
 
     /// Brings the segments' counts up to date.
-    fn count_live(&self, segments: &Segments) {
-        for (id, change) in &self.live {
-            if let Some(segment) = segments.find(*id) {
+    fn update_live_bytes(&self, segments: &Segments) {
+        for (id, change) in &self.live_deltas {
+            if let Some(segment) = segments.get(*id) {
                 let live = i128::from(segment.live.load(Ordering::Relaxed)) + change;
                 segment
                     .live
@@ -541,53 +579,55 @@ impl State {
     }
 
     /// What the committer begins with.
-    fn beginning(
+    fn into_committer_init(
         self,
         shared: &Arc<Shared>,
         active: (Arc<Segment>, u32),
-        end: Position,
-    ) -> Beginning {
+        end: LogPosition,
+    ) -> CommitterInit {
         let (active, offset) = active;
-        let at = Position {
+        let position = LogPosition {
             segment: active.id,
             offset,
             ..end
         };
-        let mut crowd = Crowd::default();
-        let mut revisit = Vec::new();
+        let mut prune_queue = PruneQueue::default();
+        let mut to_prune = Vec::new();
         let tree = shared.tree();
-        for Recent {
+        for ReplayedRecord {
             slot,
-            order,
-            register,
-            crowded,
-        } in self.recent
+            seq,
+            record_key,
+            has_earlier,
+        } in self.records
         {
-            if !crowded && tree.is_in_memory(shared.seal.register_hash(register.as_bytes())) {
+            if !has_earlier
+                && tree.is_absent_from_runs(shared.run_keys.filter_hash(record_key.as_bytes()))
+            {
                 continue;
             }
-            match self.settled.covers(slot, order) {
-                true => revisit.push(register),
-                false => crowd.push(slot, order, Arc::new(register)),
+            match self.watermarks.covers(slot, seq) {
+                true => to_prune.push(record_key),
+                false => prune_queue.push(slot, seq, Arc::new(record_key)),
             }
         }
-        if !revisit.is_empty() {
-            shared.queue.push(super::queue::Job::Revisit(revisit));
+        if !to_prune.is_empty() {
+            shared.queue.push(super::queue::Job::Prune(to_prune));
         }
         let segments = Arc::clone(&shared.segments);
-        Beginning {
-            log: Log::new(
+        CommitterInit {
+            log: LogWriter::new(
                 shared.drive,
                 segments,
                 active,
-                at,
+                position,
                 shared.failpoints.clone(),
             ),
             fences: self.fences,
-            highest: self.highest,
-            settled: self.settled,
-            crowd,
-            replayed: self.bytes,
+            max_seq: self.max_seq,
+            watermarks: self.watermarks,
+            prune_queue,
+            replay_bytes: self.replay_bytes,
         }
     }
 }

@@ -2,94 +2,103 @@
 
 use std::time::{Duration, Instant};
 
-use types::{DataId, Placed};
+use types::{DataId, DataLocation};
 
-use super::entry::Standing;
-use super::shared::{Part, Shared};
-use crate::contract::Error;
-use crate::files::{Walk, Walked};
-use crate::index::Access;
-use crate::register::Register;
+use super::entry::RebuildState;
+use super::shared::{ReadExtent, Shared};
+use crate::api::Error;
+use crate::files::{ShardFileEntry, ShardFileIter};
+use crate::index::ReadMode;
+use crate::record_key::RecordKey;
 
 /// A file younger than this is left alone, unless it is of an earlier life: its commit may be sent again, and then needs no new one.
-const YOUNG: Duration = Duration::from_secs(2 * 3600);
+const MIN_ORPHAN_AGE: Duration = Duration::from_secs(2 * 3600);
 /// How often all shard files are walked, and how soon after a crash, which forgets those that were to be removed.
-const WALK_EVERY: Duration = Duration::from_secs(24 * 3600);
-const AFTER_CRASH: Duration = Duration::from_secs(30);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const DELAY_AFTER_CRASH: Duration = Duration::from_secs(30);
 /// The pause after each file looked at, at least, so that a walk goes unnoticed.
-const PAUSE: Duration = Duration::from_millis(2);
+const MIN_PAUSE: Duration = Duration::from_millis(2);
 /// How long a batch is waited for. Who gives up meets the file again in the next walk.
-const BATCH_WAIT: Duration = Duration::from_secs(1);
+const BATCH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Walks over all shard files, one at a time: a walk takes hours, and its thread has other work.
-pub(super) struct Orphans<'a> {
+pub(super) struct OrphanSweeper<'a> {
     shared: &'a Shared,
     opened: Instant,
-    walk: Option<Walk<'a>>,
+    walk: Option<ShardFileIter<'a>>,
     /// When the next file is looked at, or the next walk begins.
     due: Instant,
 }
 
-impl<'a> Orphans<'a> {
+impl<'a> OrphanSweeper<'a> {
     pub(super) fn new(shared: &'a Shared, crashed: bool) -> Self {
         let opened = Instant::now();
         Self {
             shared,
             opened,
             walk: None,
-            due: opened + if crashed { AFTER_CRASH } else { WALK_EVERY },
+            due: opened
+                + if crashed {
+                    DELAY_AFTER_CRASH
+                } else {
+                    SWEEP_INTERVAL
+                },
         }
     }
 
     /// For how long there is nothing to do.
-    pub(super) fn rest(&self) -> Duration {
+    pub(super) fn time_until_due(&self) -> Duration {
         self.due.saturating_duration_since(Instant::now())
     }
 
     /// Does what is due. Says whether a walk began.
     pub(super) fn step(&mut self) -> bool {
-        let began = Instant::now();
-        if began < self.due {
+        let started = Instant::now();
+        if started < self.due {
             return false;
         }
         // A drive that lost rows must not take its files for orphans.
-        if self.shared.health.standing() == Standing::Joining {
-            self.due = began + AFTER_CRASH;
+        if self.shared.health.rebuild_state() == RebuildState::Rebuilding {
+            self.due = started + DELAY_AFTER_CRASH;
             return false;
         }
         let Some(walk) = &mut self.walk else {
             self.walk = Some(self.shared.shards.walk());
             return true;
         };
-        let age = YOUNG.min(self.opened.elapsed());
+        let min_age = MIN_ORPHAN_AGE.min(self.opened.elapsed());
         match walk
             .next()
-            .map(|file| remove_if_orphan(self.shared, &file?, age))
+            .map(|file| remove_if_orphan(self.shared, &file?, min_age))
         {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::debug!(%error, "a shard file is not looked at"),
             None => self.walk = None,
         }
-        let pause = began.elapsed().max(PAUSE);
-        self.due = Instant::now() + self.walk.as_ref().map_or(WALK_EVERY, |_| pause);
+        let pause = started.elapsed().max(MIN_PAUSE);
+        self.due = Instant::now() + self.walk.as_ref().map_or(SWEEP_INTERVAL, |_| pause);
         false
     }
 }
 
 /// Removes a published file, at least `age` old, that the row of no register lists.
-fn remove_if_orphan(shared: &Shared, file: &Walked, age: Duration) -> Result<(), Error> {
+fn remove_if_orphan(
+    shared: &Shared,
+    file: &ShardFileEntry,
+    min_age: Duration,
+) -> Result<(), Error> {
     let (data, generation) = (file.data, file.generation);
     if let Ok(header) = &file.header
-        && header.age >= age
-        && !shared.held.holds(data)
-        && is_orphan(shared, data, generation, &header.register)?
+        && header.age >= min_age
+        && !shared.pins.is_pinned(data)
+        && is_orphan(shared, data, generation, &header.record_key)?
         // No commit is under way from here on, whatever the clock makes of the file's age.
-        && let Some(_batch) = shared.batch.try_lock_for(BATCH_WAIT)
-        && is_orphan(shared, data, generation, &header.register)?
+        && let Some(_batch) = shared.batch_lock.try_lock_for(BATCH_LOCK_TIMEOUT)
+        && is_orphan(shared, data, generation, &header.record_key)?
     {
         tracing::debug!(%data, generation, "an orphan is removed");
         shared.shards.remove(data, generation)?;
-        shared.doomed.lock().remove(&(data, generation));
+        shared.obsolete_files.lock().remove(&(data, generation));
     }
     Ok(())
 }
@@ -98,47 +107,47 @@ fn is_orphan(
     shared: &Shared,
     data: DataId,
     generation: u32,
-    register: &Register,
+    record_key: &RecordKey,
 ) -> Result<bool, Error> {
-    if shared.generation(data, Access::Point)? != generation {
+    if shared.generation(data, ReadMode::Point)? != generation {
         return Ok(true);
     }
-    if lists(shared, register, data)? {
+    if is_referenced(shared, record_key, data)? {
         return Ok(false);
     }
-    match register.object_of_upload() {
-        Some(object) => lists(shared, &object, data).map(|listed| !listed),
+    match record_key.object_of_upload() {
+        Some(object) => is_referenced(shared, &object, data).map(|referenced| !referenced),
         None => Ok(true),
     }
 }
 
 /// Whether a row of the register lists the file.
-fn lists(shared: &Shared, register: &Register, data: DataId) -> Result<bool, Error> {
-    let bytes = register.as_bytes();
+fn is_referenced(shared: &Shared, record_key: &RecordKey, data: DataId) -> Result<bool, Error> {
+    let bytes = record_key.as_bytes();
     let mut parts = Vec::new();
-    let mut listed = false;
-    shared.tree().rows(
+    let mut referenced = false;
+    shared.tree().visit_records(
         bytes,
         None,
-        shared.seal.register_hash(bytes),
-        Access::Point,
+        shared.run_keys.filter_hash(bytes),
+        ReadMode::Point,
         |_, value| {
-            match value.head.placed {
-                Placed::File => listed |= value.head.data == data,
-                Placed::Parts => parts.push(value),
-                Placed::Nowhere | Placed::Inline => {}
+            match value.header.location {
+                DataLocation::File => referenced |= value.header.data_id == data,
+                DataLocation::Parts => parts.push(value),
+                DataLocation::None | DataLocation::Inline => {}
             }
-            !listed
+            !referenced
         },
     )?;
     for value in parts {
-        let row = shared.read_log(value.at, Part::Row)?;
-        listed |= row
-            .row(&shared.log_keys, &value)?
+        let record = shared.read_log(value.location, ReadExtent::RecordOnly)?;
+        referenced |= record
+            .decrypt(&shared.log_keys, &value)?
             .file_ids()
             .any(|file| file == data);
     }
-    Ok(listed)
+    Ok(referenced)
 }
 
 #[cfg(test)]
@@ -148,59 +157,67 @@ mod tests {
     use bytes::Bytes;
     use types::{BucketId, ObjectKey};
 
-    use super::super::tests::{at, commit, formatted, opened, register, runtime};
+    use super::super::tests::{commit, formatted_dir, open_drive, runtime, seq_at, test_key};
     use super::*;
-    use crate::contract::{Drive, Row};
+    use crate::api::{Drive, Record};
 
     #[test]
-    fn only_files_go_that_no_row_lists_and_no_batch_may_list() {
-        let scratch = formatted();
-        let drive = opened(scratch.path());
+    fn removes_only_old_unreferenced_files_between_batches() {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
         let key = ObjectKey::parse("parts").unwrap();
-        let part = Arc::new(Register::part(BucketId::from_u64(7), &key, at(1), 1));
+        let part = Arc::new(RecordKey::part(BucketId::from_u64(7), &key, seq_at(1), 1));
         let files = [
-            ("whole", register("whole"), Some(Placed::File)),
-            ("parts", part, Some(Placed::Parts)),
-            ("none", register("none"), None),
+            ("whole", test_key("whole"), Some(DataLocation::File)),
+            ("parts", part, Some(DataLocation::Parts)),
+            ("none", test_key("none"), None),
         ];
         let mut ids = Vec::new();
-        for (sequence, (key, staged_for, placed)) in (2..).zip(files) {
+        for (sequence, (key, staged_for, location)) in (2..).zip(files) {
             let mut commit = commit(key, sequence, 1);
-            let mut head = commit.row.head;
-            ids.push(head.data);
+            let mut header = commit.record.header;
+            ids.push(header.data_id);
             runtime().block_on(async {
-                let mut stage = drive.stage(head.data, staged_for).await.unwrap();
+                let mut stage = drive.stage(header.data_id, staged_for).await.unwrap();
                 stage.append(Bytes::from_static(b"x")).await.unwrap();
                 stage.finish().await.unwrap();
-                let Some(placed) = placed else {
-                    return drop(drive.shared.shards.publish(head.data, 0).unwrap());
+                let Some(location) = location else {
+                    return drop(drive.shared.shards.publish(header.data_id, 0).unwrap());
                 };
-                head.placed = placed;
-                let (files, tail) = ([head.data].into(), Bytes::new());
-                (commit.row, commit.inline) = (Arc::new(Row { head, files, tail }), None);
+                header.location = location;
+                let (files, metadata) = ([header.data_id].into(), Bytes::new());
+                (commit.record, commit.inline) = (
+                    Arc::new(Record {
+                        header,
+                        files,
+                        metadata,
+                    }),
+                    None,
+                );
                 drive.commit(commit).await.unwrap();
             });
         }
         let shared = &drive.shared;
-        let left = || Vec::from_iter(ids.iter().map(|data| shared.shards.len(*data, 0).is_ok()));
-        let walk = |mut orphans: Orphans<'_>| {
-            assert!(!orphans.step() && orphans.rest() <= AFTER_CRASH);
-            while orphans.rest() <= AFTER_CRASH {
-                orphans.due = Instant::now();
-                orphans.step();
+        let remaining =
+            || Vec::from_iter(ids.iter().map(|data| shared.shards.len(*data, 0).is_ok()));
+        let sweep = |mut sweeper: OrphanSweeper<'_>| {
+            assert!(!sweeper.step() && sweeper.time_until_due() <= DELAY_AFTER_CRASH);
+            while sweeper.time_until_due() <= DELAY_AFTER_CRASH {
+                sweeper.due = Instant::now();
+                sweeper.step();
             }
         };
         let opened = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
-        walk(Orphans {
+        sweep(OrphanSweeper {
             opened,
-            ..Orphans::new(shared, true)
+            ..OrphanSweeper::new(shared, true)
         });
-        assert_eq!(left(), [true; 3], "they are of this life");
-        let batch = shared.batch.lock();
-        walk(Orphans::new(shared, true));
-        assert_eq!(left(), [true; 3]);
+        assert_eq!(remaining(), [true; 3], "they are of this life");
+        let batch = shared.batch_lock.lock();
+        sweep(OrphanSweeper::new(shared, true));
+        assert_eq!(remaining(), [true; 3]);
         drop(batch);
-        walk(Orphans::new(shared, true));
-        assert_eq!(left(), [true, true, false]);
+        sweep(OrphanSweeper::new(shared, true));
+        assert_eq!(remaining(), [true, true, false]);
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn correct(stored: &mut [u8]) -> Option<usize> {
     let bytes = stored.get_mut(..batch_len)?;
     let offset = locate(bytes, &error).unwrap_or(0);
     xor_into(bytes.get_mut(offset..)?, &error);
-    let is_valid = batch::open(bytes)?.header.len as usize == batch_len;
+    let is_valid = batch::decode(bytes)?.header.len as usize == batch_len;
     is_valid.then_some(offset)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn correct(stored: &mut [u8]) -> Option<usize> {
 /// A CRC is linear: the effect of an error depends only on its distance from the end. One
 /// backward pass therefore tests every block.
 fn locate(bytes: &[u8], error: &[u8]) -> Option<usize> {
-    let mismatch = batch::peek(bytes)?.1 ^ batch::checksum(bytes);
+    let mismatch = batch::peek_header(bytes)?.1 ^ batch::checksum(bytes);
     let [mut with_error, mut without] = [(); 2].map(|()| Digest::new(CrcAlgorithm::Crc64Nvme));
     let zeros = [0; ALIGN];
     let mut block = error;

@@ -3,61 +3,61 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{DataId, Kind, Order, Placed, VersionId};
+use types::{DataId, DataLocation, RecordKind, SequenceNumber, VersionId};
 
-use super::committer::{Change, Committer, DROPS_MAX, NOTES_MAX, Room};
-use super::entry::{self, Standing};
-use super::head::{self, HEAD_LEN, Location, Value};
+use super::committer::{Change, Committer, LogSpace, MAX_DROP_BYTES, MAX_FILE_REMOVALS};
+use super::entry::{self, RebuildState};
+use super::index_value::{self, IndexValue, LogLocation, RECORD_HEADER_LEN};
 use super::keys;
-use super::queue::MovedRow;
-use super::row::{self, Freed, Written};
-use super::shared::Part;
-use super::tree::{descending, is_row_of};
-use crate::contract::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Row, Settles};
-use crate::index::Access;
-use crate::register::{Register, Space};
+use super::log_record::{self, FreedSpace, RecordExtent};
+use super::queue::MovedRecord;
+use super::shared::ReadExtent;
+use super::tree::{encode_descending, is_record_of};
+use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
+use crate::index::ReadMode;
+use crate::record_key::{KeySpace, RecordKey};
 
 /// What a drop takes in a batch beside its register, from above.
-const DROP_LEN: usize = 128;
+const DROP_ENTRY_OVERHEAD: usize = 128;
 
 /// A row of a register as of the batch in the making.
-pub(super) struct Held {
+pub(super) struct IndexedRecord {
     pub(super) key: Vec<u8>,
-    pub(super) value: Value,
+    pub(super) value: IndexValue,
     /// The row itself, where it is not yet in the log.
-    row: Option<Arc<Row>>,
+    record: Option<Arc<Record>>,
 }
 
 impl Committer {
     /// Takes in what was told since the last batch, and drops what is superseded by it.
-    pub(super) fn take_in(&mut self, told: Settles) {
+    pub(super) fn prepare_watermarks(&mut self, update: WatermarkUpdate) {
         let mut slots = Vec::new();
-        for mark in &told.marks {
-            if self.settled.mark(mark) {
-                entry::put_mark(&mut self.pending.buffer, mark);
+        for mark in &update.watermarks {
+            if self.watermarks.advance(mark) {
+                entry::put_watermark(&mut self.pending.buffer, mark);
                 slots.push(mark.slot);
             }
         }
-        for (slot, epoch) in told.floors {
-            if self.settled.floor(slot, epoch) {
+        for (slot, epoch) in update.floors {
+            if self.watermarks.raise_floor(slot, epoch) {
                 entry::put_floor(&mut self.pending.buffer, slot, epoch);
                 slots.push(slot);
             }
         }
-        for (place, position) in told.peers {
-            self.settled.peer(place, position);
+        for (drive_index, position) in update.peer_positions {
+            self.watermarks.record_peer(drive_index, position);
         }
         slots.sort_unstable();
         slots.dedup();
         for slot in slots {
-            for register in self.crowd.take(slot, &self.settled) {
-                self.supersede(&register);
+            for record_key in self.prune_queue.take_committed(slot, &self.watermarks) {
+                self.prune_superseded(&record_key);
             }
         }
     }
 
     /// Refuses a lower fence, and puts a higher one into the batch.
-    pub(super) fn raise(&mut self, fence: Fence, room: Room) -> Result<(), Error> {
+    pub(super) fn raise_fence(&mut self, fence: Fence, space: LogSpace) -> Result<(), Error> {
         let Some(stored) = self.fences.get_mut(fence.slot.index()) else {
             return Err(Error::Corrupt("no such slot"));
         };
@@ -65,147 +65,165 @@ impl Committer {
             return Err(Error::Fenced { stored: *stored });
         }
         if fence.epoch > *stored {
-            if room < Room::Scarce {
+            if space < LogSpace::Low {
                 return Err(Error::Full);
             }
             *stored = fence.epoch;
             entry::put_fence(&mut self.pending.buffer, fence.slot, fence.epoch);
-            self.pending.raised.push((fence.slot, fence.epoch));
+            self.pending.raised_fences.push((fence.slot, fence.epoch));
         }
         Ok(())
     }
 
     /// A row.
-    pub(super) fn prepare_commit(&mut self, commit: Commit, room: Room) -> Result<(), Error> {
-        self.raise(commit.fence, room)?;
+    pub(super) fn prepare_commit(&mut self, commit: Commit, space: LogSpace) -> Result<(), Error> {
+        self.raise_fence(commit.fence, space)?;
         let Commit {
             fence,
-            register,
-            row,
+            record_key,
+            record,
             inline,
         } = commit;
-        if room < Room::Scarce || room == Room::Scarce && row.head.kind == Kind::Object {
+        if space < LogSpace::Low
+            || space == LogSpace::Low && record.header.kind == RecordKind::Object
+        {
             return Err(Error::Full);
         }
-        let order = row.head.order;
-        let hash = self.shared.seal.register_hash(register.as_bytes());
-        let fresh = self
-            .highest
+        let seq = record.header.seq;
+        let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
+        let is_newest = self
+            .max_seq
             .get(fence.slot.index())
-            .is_some_and(|highest| order > *highest);
+            .is_some_and(|max_seq| seq > *max_seq);
         let mut replaces = None;
-        if !fresh {
-            replaces = self.same_row(&register, &row)?;
+        if !is_newest {
+            replaces = self.check_duplicate(&record_key, &record)?;
         }
         if inline != Some(NO_SHARD) {
-            self.publish(&row)?;
+            self.publish(&record)?;
         } else if replaces.is_some() {
             return Ok(());
         }
-        if let Some(highest) = self.highest.get_mut(fence.slot.index()) {
-            *highest = order.max(*highest);
+        if let Some(max_seq) = self.max_seq.get_mut(fence.slot.index()) {
+            *max_seq = seq.max(*max_seq);
         }
         // The first row of a version replaces nothing, however many others the key has.
-        let is_first = row.head.version == VersionId::Born(order);
-        let crowded = !fresh || !is_first && self.tree.may_hold(register.as_bytes(), hash);
-        let head = head::encode_head(&row.head, fence.slot);
-        let key = &self.shared.log_keys.rows;
-        let written = row::put_row(
+        let is_first = record.header.version == VersionId::Versioned(seq);
+        let may_supersede =
+            !is_newest || !is_first && self.tree.may_contain(record_key.as_bytes(), hash);
+        let header = index_value::encode_header(&record.header, fence.slot);
+        let key = &self.shared.log_keys.records;
+        let written = log_record::put_record(
             &mut self.pending.buffer,
             key,
-            &register,
-            &row,
-            &head,
+            &record_key,
+            &record,
+            &header,
             inline.as_ref(),
             replaces,
         );
-        let at = self.location(written);
-        self.put_row(
-            &[register.as_bytes(), &row_suffix(&row)],
-            &head,
-            at,
-            Some(row),
+        let location = self.location(written);
+        self.index_record(
+            &[record_key.as_bytes(), &seq_suffix(&record)],
+            &header,
+            location,
+            Some(record),
         );
         self.pending.freed.extend(replaces);
         self.pending.commits += 1;
-        if crowded && (!fresh || self.settled.covers(fence.slot, order)) {
-            self.supersede(&register);
+        if may_supersede && (!is_newest || self.watermarks.covers(fence.slot, seq)) {
+            self.prune_superseded(&record_key);
         }
-        if crowded && !self.settled.covers(fence.slot, order) {
-            self.pending.crowded.push((fence.slot, order, register));
+        if may_supersede && !self.watermarks.covers(fence.slot, seq) {
+            self.pending
+                .prune_candidates
+                .push((fence.slot, seq, record_key));
         }
         Ok(())
     }
 
-    fn location(&self, written: Written) -> Location {
-        let begin = self.log.end();
-        Location {
-            segment: begin.segment,
-            offset: begin.offset + super::bytes::len32(written.offset),
-            row_len: written.row_len,
+    fn location(&self, written: RecordExtent) -> LogLocation {
+        let batch_start = self.log.end();
+        LogLocation {
+            segment: batch_start.segment,
+            offset: batch_start.offset + super::bytes::len32(written.offset),
+            record_len: written.record_len,
             inline_len: written.inline_len,
         }
     }
 
-    fn put_row(
+    fn index_record(
         &mut self,
         key: &[&[u8]],
-        head: &[u8; HEAD_LEN],
-        at: Location,
-        row: Option<Arc<Row>>,
+        header: &[u8; RECORD_HEADER_LEN],
+        location: LogLocation,
+        record: Option<Arc<Record>>,
     ) {
-        let bytes = head::encode_value(head, at);
-        self.pending.added += at.bytes();
-        self.pending.effect(key, Change::Put(bytes, row));
+        let bytes = index_value::encode_value(header, location);
+        self.pending.added_bytes += location.bytes();
+        self.pending.push_update(key, Change::Put(bytes, record));
     }
 
     /// What the row replaces if it is here already; refuses another row under the same order.
-    fn same_row(&self, register: &Register, row: &Row) -> Result<Option<Freed>, Error> {
+    fn check_duplicate(
+        &self,
+        record_key: &RecordKey,
+        record: &Record,
+    ) -> Result<Option<FreedSpace>, Error> {
         // What cannot be read cannot be compared: heal must be able to write it again.
-        let rows = self.rows_of(register).unwrap_or_default();
-        let Some(held) = rows
+        let records = self.load_records(record_key).unwrap_or_default();
+        let Some(indexed) = records
             .iter()
-            .find(|held| held.value.head.order == row.head.order)
+            .find(|indexed| indexed.value.header.seq == record.header.seq)
         else {
             return Ok(None);
         };
-        let taken = Err(Error::OrderTaken(row.head.order));
-        if held.value.head != row.head {
-            return taken;
+        let conflict = Err(Error::SequenceConflict(record.header.seq));
+        if indexed.value.header != record.header {
+            return conflict;
         }
         // An empty tail substitutes for metadata that was unreadable, and may be replaced by it.
-        match &held.row {
-            Some(here) if **here != *row && !here.tail.is_empty() => return taken,
+        match &indexed.record {
+            Some(existing) if **existing != *record && !existing.metadata.is_empty() => {
+                return conflict;
+            }
             Some(_) => {}
             None => {
-                let bytes = self.shared.read_log(held.value.at, Part::Row);
+                let bytes = self
+                    .shared
+                    .read_log(indexed.value.location, ReadExtent::RecordOnly);
                 if let Ok(bytes) = &bytes
-                    && let Ok(here) = bytes.row(&self.shared.log_keys, &held.value)
-                    && !here.tail().is_empty()
-                    && (here.tail() != &row.tail[..]
-                        || !here.file_ids().eq(row.files.iter().copied()))
+                    && let Ok(existing) = bytes.decrypt(&self.shared.log_keys, &indexed.value)
+                    && !existing.metadata().is_empty()
+                    && (existing.metadata() != &record.metadata[..]
+                        || !existing.file_ids().eq(record.files.iter().copied()))
                 {
-                    return taken;
+                    return conflict;
                 }
             }
         }
-        Ok(Some(Freed::of(held.value.at)))
+        Ok(Some(FreedSpace::from_location(indexed.value.location)))
     }
 
     /// Gives the row's staged files their names.
-    fn publish(&mut self, row: &Row) -> Result<(), Error> {
-        if !matches!(row.head.placed, Placed::File | Placed::Parts) {
+    fn publish(&mut self, record: &Record) -> Result<(), Error> {
+        if !matches!(
+            record.header.location,
+            DataLocation::File | DataLocation::Parts
+        ) {
             return Ok(());
         }
-        for data in row.files.iter().copied() {
+        for data in record.files.iter().copied() {
             if self.shared.shards.staged_len(data).is_some() {
                 self.publish_file(data)?;
-            } else if row.head.placed == Placed::File {
+            } else if record.header.location == DataLocation::File {
                 if !self.has_file(data) {
                     return Err(Error::NotStaged(data));
                 }
                 // It may have got its name in a life that ended before that was synced.
-                self.pending.published.push(self.shared.shards.named(data)?);
+                self.pending
+                    .published
+                    .push(self.shared.shards.sync_handle(data)?);
             }
         }
         Ok(())
@@ -216,19 +234,23 @@ impl Committer {
             return false;
         };
         let generation = generation.unwrap_or(0);
-        let doomed = self.shared.doomed.lock().contains(&(data, generation))
-            || self.pending.doomed.contains(&(data, generation));
-        !doomed && self.shared.shards.len(data, generation).is_ok()
+        let is_obsolete = self
+            .shared
+            .obsolete_files
+            .lock()
+            .contains(&(data, generation))
+            || self.pending.obsolete_files.contains(&(data, generation));
+        !is_obsolete && self.shared.shards.len(data, generation).is_ok()
     }
 
     fn publish_file(&mut self, data: DataId) -> Result<(), Error> {
         let shards = Arc::clone(&self.shared.shards);
-        let known = self.generation(data)?;
-        let generation = match known {
+        let current = self.generation(data)?;
+        let generation = match current {
             None if shards.len(data, 0) == Err(Error::Missing) => 0,
             // What lies there already, even an orphan, is never replaced.
             _ => {
-                let last = shards.generations(data)?.last().copied().max(known);
+                let last = shards.generations(data)?.last().copied().max(current);
                 last.map_or(0, |last| last + 1)
             }
         };
@@ -238,8 +260,10 @@ impl Committer {
             entry::put_file(&mut self.pending.buffer, data, Some(generation));
             let value = keys::file_value(generation);
             self.pending
-                .effect(&[&keys::file_key(data)], Change::Raw(value));
-            self.pending.doomed.push((data, known.unwrap_or(0)));
+                .push_update(&[&keys::file_key(data)], Change::Raw(value));
+            self.pending
+                .obsolete_files
+                .push((data, current.unwrap_or(0)));
         }
         Ok(())
     }
@@ -247,138 +271,167 @@ impl Committer {
     /// The generation of a file that counts, if it was ever another than 0.
     pub(super) fn generation(&self, data: DataId) -> Result<Option<u32>, Error> {
         let key = keys::file_key(data);
-        let unknown = Error::Corrupt("index entry does not parse");
-        let value = match self.in_batch(&key) {
+        let malformed = Error::Corrupt("index entry does not parse");
+        let value = match self.pending_change(&key) {
             Some(Change::Raw(value)) => Some(value.clone()),
             Some(_) => None,
-            None => self.tree.find(&self.shared.seal, &key, Access::Point)?,
+            None => self
+                .tree
+                .get(&self.shared.run_keys, &key, ReadMode::Point)?,
         };
         value
-            .map(|value| keys::parse_file(&value).ok_or(unknown))
+            .map(|value| keys::parse_file(&value).ok_or(malformed))
             .transpose()
     }
 
     /// What this batch does to a key, if anything.
-    fn in_batch(&self, key: &[u8]) -> Option<&Change> {
-        let effects = self.pending.effects.iter().rev();
-        effects
+    fn pending_change(&self, key: &[u8]) -> Option<&Change> {
+        let updates = self.pending.updates.iter().rev();
+        updates
             .into_iter()
-            .find(|effect| self.pending.key(effect) == key)
-            .map(|effect| &effect.change)
+            .find(|update| self.pending.key(update) == key)
+            .map(|update| &update.change)
     }
 
     /// The rows of a register, newest first, this batch included.
-    pub(super) fn rows_of(&self, register: &Register) -> Result<Vec<Held>, Error> {
-        let bytes = register.as_bytes();
-        let mut rows = Vec::new();
-        self.tree.rows(
+    pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
+        let bytes = record_key.as_bytes();
+        let mut records = Vec::new();
+        self.tree.visit_records(
             bytes,
             None,
-            self.shared.seal.register_hash(bytes),
-            Access::Point,
+            self.shared.run_keys.filter_hash(bytes),
+            ReadMode::Point,
             |key, value| {
-                rows.push(Held {
+                records.push(IndexedRecord {
                     key: key.to_vec(),
                     value,
-                    row: None,
+                    record: None,
                 });
                 true
             },
         )?;
-        let effects = self.pending.effects.iter();
-        let changes = effects.map(|effect| (self.pending.key(effect), &effect.change));
+        let updates = self.pending.updates.iter();
+        let changes = updates.map(|update| (self.pending.key(update), &update.change));
         let mut last = BTreeMap::new();
-        last.extend(changes.filter(|(key, _)| is_row_of(bytes, key)));
-        rows.retain(|held| !last.contains_key(held.key.as_slice()));
+        last.extend(changes.filter(|(key, _)| is_record_of(bytes, key)));
+        records.retain(|indexed| !last.contains_key(indexed.key.as_slice()));
         for (key, change) in last {
-            if let Change::Put(value, row) = change
-                && let Some(value) = head::decode_value(key, value)
+            if let Change::Put(value, record) = change
+                && let Some(value) = index_value::decode_value(key, value)
             {
-                let (key, row) = (key.to_vec(), row.clone());
-                rows.push(Held { key, value, row });
+                let (key, record) = (key.to_vec(), record.clone());
+                records.push(IndexedRecord { key, value, record });
             }
         }
-        rows.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok(rows)
+        records.sort_by(|left, right| left.key.cmp(&right.key));
+        Ok(records)
     }
 
     /// Writes to the small store. No server starts without them: they have space of their own.
-    pub(super) fn prepare_meta(&mut self, writes: &[MetaWrite], room: Room) -> Result<(), Error> {
-        if room < Room::Intent {
+    pub(super) fn prepare_meta(
+        &mut self,
+        writes: &[MetaWrite],
+        space: LogSpace,
+    ) -> Result<(), Error> {
+        if space < LogSpace::MetaOnly {
             return Err(Error::Full);
         }
         for write in writes {
             let key = &self.shared.log_keys.values;
-            let hidden = write.value.as_ref().map(|value| key.hide(value));
-            entry::put_meta(&mut self.pending.buffer, &write.key, hidden.as_deref());
+            let encrypted = write
+                .value
+                .as_ref()
+                .map(|value| key.encrypt_with_mac(value));
+            entry::put_meta(&mut self.pending.buffer, &write.key, encrypted.as_deref());
             let change = match &write.value {
                 Some(value) => Change::Raw(keys::meta_value(value)),
                 None => Change::Remove,
             };
-            self.pending.effect(&[&keys::meta_key(&write.key)], change);
+            self.pending
+                .push_update(&[&keys::meta_key(&write.key)], change);
         }
         Ok(())
     }
 
     /// Rows that the caller may take away.
-    pub(super) fn prepare_discard(&mut self, discard: &Discard, room: Room) -> Result<(), Error> {
-        self.raise(discard.fence, room)?;
-        if room < Room::Scarce {
+    pub(super) fn prepare_discard(
+        &mut self,
+        discard: &Discard,
+        space: LogSpace,
+    ) -> Result<(), Error> {
+        self.raise_fence(discard.fence, space)?;
+        if space < LogSpace::Low {
             return Err(Error::Full);
         }
-        let rows = self.rows_of(&discard.register)?;
-        let names: BTreeSet<_> = discard.rows.iter().collect();
-        let named = |held: &Held| names.contains(&(held.value.head.born, held.value.head.order));
-        let (gone, rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(named);
-        self.take_away(&discard.register, &gone, &rest, &discard.keep);
+        let records = self.load_records(&discard.record_key)?;
+        let targets: BTreeSet<_> = discard.records.iter().collect();
+        let is_target = |indexed: &IndexedRecord| {
+            targets.contains(&(indexed.value.header.created_seq, indexed.value.header.seq))
+        };
+        let (removed, remaining): (Vec<IndexedRecord>, Vec<IndexedRecord>) =
+            records.into_iter().partition(is_target);
+        self.remove_records(&discard.record_key, &removed, &remaining, &discard.keep);
         Ok(())
     }
 
     /// Drops the rows of a register that a settled one of the same version replaces, as far as the batch has room.
-    pub(super) fn supersede(&mut self, register: &Register) {
-        let room = DROPS_MAX.saturating_sub(self.pending.dropped);
-        let fit = room / (register.as_bytes().len() + DROP_LEN);
-        if fit == 0 {
-            return self.pending.deferred.push(register.clone());
+    pub(super) fn prune_superseded(&mut self, record_key: &RecordKey) {
+        let budget = MAX_DROP_BYTES.saturating_sub(self.pending.drop_bytes);
+        let max_drops = budget / (record_key.as_bytes().len() + DROP_ENTRY_OVERHEAD);
+        if max_drops == 0 {
+            return self.pending.deferred_prunes.push(record_key.clone());
         }
         // Unreadable for now: found again when its runs are merged.
-        let Ok(rows) = self.rows_of(register) else {
+        let Ok(records) = self.load_records(record_key) else {
             return;
         };
-        let settled = |held: &Held| self.settled.covers(held.value.slot, held.value.head.order);
-        let mut newest: BTreeMap<VersionId, Order> = BTreeMap::new();
-        for Held { value, .. } in rows.iter().filter(|held| settled(held)) {
-            let order = newest.entry(value.head.version).or_insert(Order::ZERO);
-            *order = value.head.order.max(*order);
-        }
-        let replaced = |held: &Held| {
-            let head = &held.value.head;
-            newest
-                .get(&head.version)
-                .is_some_and(|newest| *newest > head.order)
+        let is_committed = |indexed: &IndexedRecord| {
+            self.watermarks
+                .covers(indexed.value.slot, indexed.value.header.seq)
         };
-        if rows.iter().any(replaced) {
-            let (mut gone, mut rest): (Vec<Held>, Vec<Held>) = rows.into_iter().partition(replaced);
-            if gone.len() > fit {
-                rest.extend(gone.drain(fit..));
-                self.pending.deferred.push(register.clone());
+        let mut newest: BTreeMap<VersionId, SequenceNumber> = BTreeMap::new();
+        for IndexedRecord { value, .. } in records.iter().filter(|indexed| is_committed(indexed)) {
+            let seq = newest
+                .entry(value.header.version)
+                .or_insert(SequenceNumber::ZERO);
+            *seq = value.header.seq.max(*seq);
+        }
+        let is_superseded = |indexed: &IndexedRecord| {
+            let header = &indexed.value.header;
+            newest
+                .get(&header.version)
+                .is_some_and(|newest| *newest > header.seq)
+        };
+        if records.iter().any(is_superseded) {
+            let (mut removed, mut remaining): (Vec<IndexedRecord>, Vec<IndexedRecord>) =
+                records.into_iter().partition(is_superseded);
+            if removed.len() > max_drops {
+                remaining.extend(removed.drain(max_drops..));
+                self.pending.deferred_prunes.push(record_key.clone());
             }
             let before = self.pending.buffer.len();
-            self.take_away(register, &gone, &rest, &[]);
-            self.pending.dropped += self.pending.buffer.len() - before;
+            self.remove_records(record_key, &removed, &remaining, &[]);
+            self.pending.drop_bytes += self.pending.buffer.len() - before;
         }
     }
 
     /// Takes rows away, and their files unless `rest` or the caller needs them.
-    fn take_away(&mut self, register: &Register, gone: &[Held], rest: &[Held], keep: &[DataId]) {
-        for held in gone {
-            let freed = Freed::of(held.value.at);
-            let hidden = self.shared.log_keys.drops.hide(&held.key);
-            entry::put_drop(&mut self.pending.buffer, &hidden, freed);
-            self.pending.effect(&[&held.key], Change::Remove);
+    fn remove_records(
+        &mut self,
+        record_key: &RecordKey,
+        removed: &[IndexedRecord],
+        remaining: &[IndexedRecord],
+        keep: &[DataId],
+    ) {
+        for indexed in removed {
+            let freed = FreedSpace::from_location(indexed.value.location);
+            let encrypted = self.shared.log_keys.drops.encrypt_with_mac(&indexed.key);
+            entry::put_drop(&mut self.pending.buffer, &encrypted, freed);
+            self.pending.push_update(&[&indexed.key], Change::Remove);
             self.pending.freed.push(freed);
         }
-        let Some(files) = self.files_of(gone) else {
+        let Some(files) = self.referenced_files(removed) else {
             return;
         };
         let files: Vec<DataId> = files
@@ -389,83 +442,90 @@ impl Committer {
             return;
         }
         // A list that cannot be read could hold any of them. What stays behind is an orphan.
-        let Some(mut listed) = self.files_of(rest) else {
+        let Some(mut referenced) = self.referenced_files(remaining) else {
             return;
         };
-        let of_parts = |held: &Held| held.value.head.placed == Placed::Parts;
-        if register.space() == Space::Parts || gone.iter().any(of_parts) {
-            let Ok(elsewhere) = self.listed_elsewhere(register) else {
+        let is_multipart =
+            |indexed: &IndexedRecord| indexed.value.header.location == DataLocation::Parts;
+        if record_key.space() == KeySpace::Parts || removed.iter().any(is_multipart) {
+            let Ok(part_files) = self.shared_part_files(record_key) else {
                 return;
             };
-            listed.extend(elsewhere);
+            referenced.extend(part_files);
         }
-        listed.sort_unstable();
+        referenced.sort_unstable();
         for data in files
             .into_iter()
-            .filter(|data| listed.binary_search(data).is_err())
+            .filter(|data| referenced.binary_search(data).is_err())
         {
-            self.doom(data);
+            self.schedule_file_removal(data);
         }
     }
 
     /// The files that parts share with their object, as far as the other ones list them: an upload
     /// that is completed may still be there, and be completed again.
-    fn listed_elsewhere(&self, register: &Register) -> Result<Vec<DataId>, Error> {
-        if let Some(object) = register.object_of_upload() {
-            let rows = self.rows_of(&object)?;
-            let unread = Error::Corrupt("a row that lists files cannot be read");
-            return self.files_of(&rows).ok_or(unread);
+    fn shared_part_files(&self, record_key: &RecordKey) -> Result<Vec<DataId>, Error> {
+        if let Some(object) = record_key.object_of_upload() {
+            let records = self.load_records(&object)?;
+            let unreadable = Error::Corrupt("a row that lists files cannot be read");
+            return self.referenced_files(&records).ok_or(unreadable);
         }
         let mut files = Vec::new();
-        let prefix = register.parts_of_object().unwrap_or_default();
-        let mut listed = |key: &[u8], value: &[u8]| {
-            let value = head::decode_value(key, value);
-            files.extend(value.map(|value| value.head.data));
+        let prefix = record_key.object_parts_prefix().unwrap_or_default();
+        let mut add_file = |key: &[u8], value: &[u8]| {
+            let value = index_value::decode_value(key, value);
+            files.extend(value.map(|value| value.header.data_id));
         };
-        let mut walk = self.tree.walk(&prefix)?;
-        while let Some((key, value)) = walk.next_under(&prefix)? {
-            if self.in_batch(key).is_none() {
-                listed(key, value);
+        let mut iter = self.tree.iter_from(&prefix)?;
+        while let Some((key, value)) = iter.next_with_prefix(&prefix)? {
+            if self.pending_change(key).is_none() {
+                add_file(key, value);
             }
         }
-        for effect in &self.pending.effects {
-            let key = self.pending.key(effect);
-            if let Some(Change::Put(value, _)) =
-                self.in_batch(key).filter(|_| key.starts_with(&prefix))
+        for update in &self.pending.updates {
+            let key = self.pending.key(update);
+            if let Some(Change::Put(value, _)) = self
+                .pending_change(key)
+                .filter(|_| key.starts_with(&prefix))
             {
-                listed(key, value);
+                add_file(key, value);
             }
         }
         Ok(files)
     }
 
-    fn doom(&mut self, data: DataId) {
+    fn schedule_file_removal(&mut self, data: DataId) {
         let Ok(generation) = self.generation(data) else {
             return;
         };
         // Without its note a few bytes stay in the index, of a file that nothing lists.
-        if generation.is_some() && self.pending.notes < NOTES_MAX {
-            self.pending.notes += 1;
+        if generation.is_some() && self.pending.file_removals < MAX_FILE_REMOVALS {
+            self.pending.file_removals += 1;
             entry::put_file(&mut self.pending.buffer, data, None);
             self.pending
-                .effect(&[&keys::file_key(data)], Change::Remove);
+                .push_update(&[&keys::file_key(data)], Change::Remove);
         }
-        self.pending.doomed.push((data, generation.unwrap_or(0)));
+        self.pending
+            .obsolete_files
+            .push((data, generation.unwrap_or(0)));
     }
 
     /// The files that rows list; `None` if one of them cannot be read.
-    fn files_of(&self, rows: &[Held]) -> Option<Vec<DataId>> {
+    fn referenced_files(&self, records: &[IndexedRecord]) -> Option<Vec<DataId>> {
         let mut files = Vec::new();
-        for held in rows {
-            match (held.value.head.placed, &held.row) {
-                (Placed::Nowhere | Placed::Inline, _) => {}
-                (Placed::File, None) => files.push(held.value.head.data),
-                (_, Some(row)) => files.extend(row.files.iter().copied()),
-                (Placed::Parts, None) => {
-                    let bytes = self.shared.read_log(held.value.at, Part::Row).ok()?;
+        for indexed in records {
+            match (indexed.value.header.location, &indexed.record) {
+                (DataLocation::None | DataLocation::Inline, _) => {}
+                (DataLocation::File, None) => files.push(indexed.value.header.data_id),
+                (_, Some(record)) => files.extend(record.files.iter().copied()),
+                (DataLocation::Parts, None) => {
+                    let bytes = self
+                        .shared
+                        .read_log(indexed.value.location, ReadExtent::RecordOnly)
+                        .ok()?;
                     files.extend(
                         bytes
-                            .row(&self.shared.log_keys, &held.value)
+                            .decrypt(&self.shared.log_keys, &indexed.value)
                             .ok()?
                             .file_ids(),
                     );
@@ -476,59 +536,72 @@ impl Committer {
     }
 
     /// Rows that the collector wants elsewhere, if they still are where it found them.
-    pub(super) fn prepare_moves(&mut self, moves: &[MovedRow], room: Room) -> Result<(), Error> {
-        if room < Room::Collection {
+    pub(super) fn prepare_moves(
+        &mut self,
+        moves: &[MovedRecord],
+        space: LogSpace,
+    ) -> Result<(), Error> {
+        if space < LogSpace::GcOnly {
             return Err(Error::Full);
         }
         // Moves do not affect each other. Searching them too would take quadratic time.
-        let earlier = self.pending.effects.len();
+        let earlier = self.pending.updates.len();
         for moved in moves {
-            let mut effects = self.pending.effects.iter().take(earlier);
-            let effect = effects.rfind(|effect| self.pending.key(effect) == &moved.key[..]);
-            let current = match effect.map(|effect| &effect.change) {
+            let mut updates = self.pending.updates.iter().take(earlier);
+            let update = updates.rfind(|update| self.pending.key(update) == &moved.key[..]);
+            let current = match update.map(|update| &update.change) {
                 Some(Change::Put(value, ..)) => Some(value.to_vec()),
                 Some(_) => None,
                 None => self
                     .tree
-                    .find(&self.shared.seal, &moved.key, Access::Point)?,
+                    .get(&self.shared.run_keys, &moved.key, ReadMode::Point)?,
             };
             let Some(current) =
-                current.filter(|value| head::decode_location(value) == Some(moved.at))
+                current.filter(|value| index_value::decode_location(value) == Some(moved.location))
             else {
                 continue;
             };
-            let unknown = Error::Corrupt("index entry does not parse");
-            let bytes = current.first_chunk::<HEAD_LEN>().ok_or(unknown)?;
-            let written = row::put_moved(&mut self.pending.buffer, &moved.bytes, moved.at);
-            let at = self.location(written);
-            self.put_row(&[&moved.key], bytes, at, None);
-            self.pending.freed.push(Freed::of(moved.at));
+            let malformed = Error::Corrupt("index entry does not parse");
+            let bytes = current
+                .first_chunk::<RECORD_HEADER_LEN>()
+                .ok_or(malformed)?;
+            let written =
+                log_record::put_moved(&mut self.pending.buffer, &moved.bytes, moved.location);
+            let location = self.location(written);
+            self.index_record(&[&moved.key], bytes, location, None);
+            self.pending
+                .freed
+                .push(FreedSpace::from_location(moved.location));
         }
         Ok(())
     }
 
     /// Whether the drive votes from now on.
-    pub(super) fn prepare_standing(&mut self, standing: Standing, room: Room) -> Result<(), Error> {
-        if room < Room::Scarce {
+    pub(super) fn prepare_rebuild_state(
+        &mut self,
+        rebuild_state: RebuildState,
+        space: LogSpace,
+    ) -> Result<(), Error> {
+        if space < LogSpace::Low {
             return Err(Error::Full);
         }
-        let damaged = self.shared.chores.look(|chores| chores.damaged);
-        if damaged && standing == Standing::Voting {
+        let damaged = self.shared.tasks.with_state(|tasks| tasks.damaged);
+        if damaged && rebuild_state == RebuildState::InSync {
             return Err(Error::Corrupt("the next start would find the damage again"));
         }
-        if self.shared.health.has_lost_rows() && standing == Standing::Voting {
+        if self.shared.health.has_lost_records() && rebuild_state == RebuildState::InSync {
             return Err(Error::Corrupt("rows were lost since its rebuild began"));
         }
-        entry::put_standing(&mut self.pending.buffer, standing);
-        self.pending.standing = Some(standing);
+        entry::put_rebuild_state(&mut self.pending.buffer, rebuild_state);
+        self.pending.rebuild_state = Some(rebuild_state);
         Ok(())
     }
 }
 
 /// The last 32 bytes of a row's index key.
-fn row_suffix(row: &Row) -> [u8; Register::ROW_LEN] {
-    let mut suffix = [0; Register::ROW_LEN];
-    suffix[..16].copy_from_slice(&descending(row.head.born));
-    suffix[16..].copy_from_slice(&descending(row.head.order));
+fn seq_suffix(record: &Record) -> [u8; RecordKey::SEQ_SUFFIX_LEN] {
+    let mut suffix = [0; RecordKey::SEQ_SUFFIX_LEN];
+    suffix[..16].copy_from_slice(&encode_descending(record.header.created_seq));
+    suffix[16..].copy_from_slice(&encode_descending(record.header.seq));
     suffix
 }

@@ -3,32 +3,32 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{DataId, Head, Kind, Order, Slot, VersionId};
+use types::{DataId, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId};
 
 use super::bytes::len32;
-use super::head::{Value, decode_value};
+use super::index_value::{IndexValue, decode_value};
 use super::keys;
-use super::settled::Settled;
-use super::shared::{FOREIGN_ROW, Part, Shared};
+use super::shared::{RECORD_MISMATCH, ReadExtent, Shared};
 use super::stats::Counters;
 use super::tree::Tree;
-use crate::contract::{
-    Error, FRAMES_LEN_ENOUGH, NO_SHARD, Row, RowAnswer, Rows, RowsRequest, Scan, ScanPage, ScanRow,
-    ShardRead, Want,
+use super::watermarks::Watermarks;
+use crate::api::{
+    DriveRecord, DriveRecords, Error, INLINE_BYTES_BUDGET, NO_SHARD, Record, RecordsRequest, Scan,
+    ScanPage, ScanRecord, ShardRead, VersionSelector,
 };
-use crate::fault::UNREADABLE;
-use crate::index::Access;
-use crate::register::Register;
+use crate::index::ReadMode;
+use crate::os_error::UNREADABLE;
+use crate::record_key::RecordKey;
 
 /// How often a row that moves away while it is read is looked up again.
-const TRIES: usize = 8;
+const MAX_LOOKUP_ATTEMPTS: usize = 8;
 /// More rows are not looked at on the thread of whoever asks.
-const ROWS_NOW_MAX: usize = 256;
+const MAX_NON_BLOCKING_RECORDS: usize = 256;
 
 /// Collects the rows that a request wants, newest first.
-struct Chooser {
-    want: Want,
-    born: Option<Order>,
+struct RecordFilter {
+    selector: VersionSelector,
+    created_seq: Option<SequenceNumber>,
     decided: bool,
 }
 
@@ -39,80 +39,97 @@ enum Choice {
     Stop,
 }
 
-impl Chooser {
-    fn new(want: Want) -> Self {
+impl RecordFilter {
+    fn new(selector: VersionSelector) -> Self {
         Self {
-            want,
-            born: None,
+            selector,
+            created_seq: None,
             decided: false,
         }
     }
 
     /// Looks at the next row of the register. `settled` is asked only where it matters.
-    fn choose(&mut self, head: &Head, settled: impl FnOnce() -> bool) -> Choice {
-        match self.want {
-            Want::Latest => {
-                if self.born != Some(head.born) {
+    fn choose(&mut self, header: &RecordHeader, committed: impl FnOnce() -> bool) -> Choice {
+        match self.selector {
+            VersionSelector::Latest => {
+                if self.created_seq != Some(header.created_seq) {
                     if self.decided {
                         return Choice::Stop;
                     }
-                    self.born = Some(head.born);
-                    self.decided = head.kind != Kind::Tombstone && settled();
+                    self.created_seq = Some(header.created_seq);
+                    self.decided = header.kind != RecordKind::Tombstone && committed();
                 }
                 Choice::Take
             }
-            Want::Born(born) if head.born == born => Choice::Take,
-            Want::Born(born) | Want::Exact(born, _) if head.born < born => Choice::Stop,
-            Want::Null if head.version == VersionId::Null => Choice::Take,
-            Want::All => Choice::Take,
-            Want::Exact(born, order) if (head.born, head.order) == (born, order) => Choice::Take,
-            Want::Born(_) | Want::Null | Want::Exact(..) => Choice::Skip,
+            VersionSelector::CreatedAt(created_seq) if header.created_seq == created_seq => {
+                Choice::Take
+            }
+            VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _)
+                if header.created_seq < created_seq =>
+            {
+                Choice::Stop
+            }
+            VersionSelector::Null if header.version == VersionId::Null => Choice::Take,
+            VersionSelector::All => Choice::Take,
+            VersionSelector::Exact(created_seq, seq)
+                if (header.created_seq, header.seq) == (created_seq, seq) =>
+            {
+                Choice::Take
+            }
+            VersionSelector::CreatedAt(_) | VersionSelector::Null | VersionSelector::Exact(..) => {
+                Choice::Skip
+            }
         }
     }
 }
 
 /// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Refusal {
+enum ReadError {
     /// The row is no longer where the index said.
     Moved,
     /// It would have to wait for the disk.
-    NotNow,
+    WouldBlock,
     /// For good.
     Failed(Error),
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for ReadError {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
 }
 
 /// A row of the log, and its frame.
-type Found = (Option<Arc<Row>>, Option<Bytes>);
+type RecordAndFrame = (Option<Arc<Record>>, Option<Bytes>);
 
 impl Shared {
     /// Reads rows; the fence was raised before. May wait for the disk.
-    pub(super) fn read_rows(&self, request: &RowsRequest) -> Result<Rows, Error> {
+    pub(super) fn read_records(&self, request: &RecordsRequest) -> Result<DriveRecords, Error> {
         // A row may move or go between its lookup and its reading: then the index says so now.
-        for _ in 0..TRIES {
-            match self.try_rows(&self.tree(), request, Access::Point) {
-                Ok(rows) => return Ok(rows),
-                Err(Refusal::Failed(error)) => return Err(self.count(error)),
-                Err(Refusal::Moved | Refusal::NotNow) => {}
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
+            match self.try_read_records(&self.tree(), request, ReadMode::Point) {
+                Ok(records) => return Ok(records),
+                Err(ReadError::Failed(error)) => return Err(self.track_error(error)),
+                Err(ReadError::Moved | ReadError::WouldBlock) => {}
             }
         }
         Err(Error::Timeout)
     }
 
     /// Reads rows if that takes no disk: `None` if it does, or is not sure.
-    pub(super) fn read_rows_now(&self, request: &RowsRequest) -> Option<Rows> {
-        self.try_rows(&self.tree(), request, Access::Now).ok()
+    pub(super) fn read_records_cached(&self, request: &RecordsRequest) -> Option<DriveRecords> {
+        self.try_read_records(&self.tree(), request, ReadMode::NonBlocking)
+            .ok()
     }
 
     /// Reads a part of a shard file of a generation above that one. May wait for the disk.
-    pub(super) fn read_shard(&self, read: &ShardRead, above: Option<u32>) -> Result<Bytes, Error> {
-        let generation = self.generation_to_read(read.data, above, Access::Point)?;
+    pub(super) fn read_shard(
+        &self,
+        read: &ShardRead,
+        newer_than: Option<u32>,
+    ) -> Result<Bytes, Error> {
+        let generation = self.generation_to_read(read.data, newer_than, ReadMode::Point)?;
         let ShardRead {
             data,
             offset,
@@ -123,130 +140,146 @@ impl Shared {
             true => self.shards.read_direct(data, generation, offset, len),
             false => self.shards.read(data, generation, offset, len),
         };
-        bytes.map_err(|error| self.count(error))
+        bytes.map_err(|error| self.track_error(error))
     }
 
     /// As [`Shared::read_shard`], if that takes no disk; else `None`.
-    pub(super) fn read_shard_now(&self, read: &ShardRead, above: Option<u32>) -> Option<Bytes> {
+    pub(super) fn read_shard_cached(
+        &self,
+        read: &ShardRead,
+        newer_than: Option<u32>,
+    ) -> Option<Bytes> {
         if read.direct {
             return None;
         }
-        let generation = self.generation_to_read(read.data, above, Access::Now);
+        let generation = self.generation_to_read(read.data, newer_than, ReadMode::NonBlocking);
         let generation = generation.ok()?;
         self.shards
-            .read_now(read.data, generation, read.offset, read.len)
+            .read_cached(read.data, generation, read.offset, read.len)
     }
 
     /// The generation of a file that counts or, when its row went while it was read, counted last.
     fn generation_to_read(
         &self,
         data: DataId,
-        above: Option<u32>,
-        access: Access,
+        newer_than: Option<u32>,
+        mode: ReadMode,
     ) -> Result<u32, Error> {
-        let generation = self.generation(data, access)?;
-        let doomed = self.doomed.lock();
-        let last = doomed.range((data, 0)..=(data, u32::MAX)).next_back();
+        let generation = self.generation(data, mode)?;
+        let obsolete_files = self.obsolete_files.lock();
+        let last = obsolete_files
+            .range((data, 0)..=(data, u32::MAX))
+            .next_back();
         let last = last.map_or(generation, |(_, last)| generation.max(*last));
-        match above {
-            Some(above) if last <= above => Err(Error::Missing),
+        match newer_than {
+            Some(newer_than) if last <= newer_than => Err(Error::Missing),
             _ => Ok(last),
         }
     }
 
-    fn count(&self, error: Error) -> Error {
+    fn track_error(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt(_)) {
             Counters::add(&self.counters.corrupt_reads, 1);
             if self.tree().runs.iter().any(|run| run.is_damaged()) {
-                self.chores.add(|chores| chores.tidy = true);
+                self.tasks.update(|tasks| tasks.compaction_due = true);
             }
         }
         if error == UNREADABLE {
-            self.chores.add(|chores| chores.doubted = true);
+            self.tasks.update(|tasks| tasks.probe_due = true);
         }
         error
     }
 
-    fn try_rows(
+    fn try_read_records(
         &self,
         tree: &Tree,
-        request: &RowsRequest,
-        access: Access,
-    ) -> Result<Rows, Refusal> {
-        let register = request.register.as_bytes();
-        let hash = self.seal.register_hash(register);
-        let mut chooser = Chooser::new(request.want);
-        let mut found: Vec<Value> = Vec::new();
-        let from = match request.want {
-            Want::Born(born) | Want::Exact(born, _) => Some(born),
-            Want::Latest | Want::Null | Want::All => None,
+        request: &RecordsRequest,
+        mode: ReadMode,
+    ) -> Result<DriveRecords, ReadError> {
+        let record_key = request.record_key.as_bytes();
+        let hash = self.run_keys.filter_hash(record_key);
+        let mut filter = RecordFilter::new(request.selector);
+        let mut found: Vec<IndexValue> = Vec::new();
+        let from = match request.selector {
+            VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
+                Some(created_seq)
+            }
+            VersionSelector::Latest | VersionSelector::Null | VersionSelector::All => None,
         };
-        let is_too_long = |walked| access == Access::Now && walked > ROWS_NOW_MAX;
-        let mut walked = 0;
-        tree.rows(register, from, hash, access, |_, value| {
-            let settled = || self.covers(value.slot, value.head.order);
-            match chooser.choose(&value.head, settled) {
+        let is_too_long =
+            |visited| mode == ReadMode::NonBlocking && visited > MAX_NON_BLOCKING_RECORDS;
+        let mut visited = 0;
+        tree.visit_records(record_key, from, hash, mode, |_, value| {
+            let committed = || self.is_committed(value.slot, value.header.seq);
+            match filter.choose(&value.header, committed) {
                 Choice::Take => found.push(value),
                 Choice::Skip => {}
                 Choice::Stop => return false,
             }
-            walked += 1;
-            !is_too_long(walked)
+            visited += 1;
+            !is_too_long(visited)
         })?;
-        if is_too_long(walked) {
-            return Err(Refusal::NotNow);
+        if is_too_long(visited) {
+            return Err(ReadError::WouldBlock);
         }
-        if matches!(request.want, Want::Exact(..)) && found.is_empty() {
-            return Err(Refusal::Failed(Error::Missing));
+        if matches!(request.selector, VersionSelector::Exact(..)) && found.is_empty() {
+            return Err(ReadError::Failed(Error::Missing));
         }
-        let likely = found
+        let likely_result = found
             .iter()
-            .position(|value| value.head.kind != Kind::Tombstone);
-        let mut rows = Vec::with_capacity(found.len());
+            .position(|value| value.header.kind != RecordKind::Tombstone);
+        let mut records = Vec::with_capacity(found.len());
         let mut frames_len = 0;
-        for (at, value) in found.iter().enumerate() {
-            let part = match frames_len < FRAMES_LEN_ENOUGH {
-                true => Part::Whole,
-                false => Part::Row,
+        for (index, value) in found.iter().enumerate() {
+            let part = match frames_len < INLINE_BYTES_BUDGET {
+                true => ReadExtent::WithFrame,
+                false => ReadExtent::RecordOnly,
             };
-            let whole = matches!(request.want, Want::All | Want::Exact(..)) || likely == Some(at);
-            let (row, inline) = match whole {
-                true => self.row_or_gap(request, value, part, access)?,
+            let is_full = matches!(
+                request.selector,
+                VersionSelector::All | VersionSelector::Exact(..)
+            ) || likely_result == Some(index);
+            let (record, inline) = match is_full {
+                true => self.read_record_or_skip(request, value, part, mode)?,
                 false => (None, None),
             };
             frames_len += inline.as_ref().map_or(0, Bytes::len);
-            let settled = self.covers(value.slot, value.head.order);
-            rows.push(RowAnswer {
-                head: value.head,
-                settled,
-                row,
+            let committed = self.is_committed(value.slot, value.header.seq);
+            records.push(DriveRecord {
+                header: value.header,
+                committed,
+                record,
                 inline,
             });
         }
-        Ok(rows)
+        Ok(records)
     }
 
     /// A row, or nothing where a whole history is wanted and the row is damaged: the index tells
     /// all the same that it is one of this drive's.
-    fn row_or_gap(
+    fn read_record_or_skip(
         &self,
-        request: &RowsRequest,
-        value: &Value,
-        part: Part,
-        access: Access,
-    ) -> Result<Found, Refusal> {
-        let register = request.register.as_bytes();
-        let read = match self.read_row(register, value, part, access) {
-            Err(Refusal::Moved) if self.is_there(register, value)? => {
+        request: &RecordsRequest,
+        value: &IndexValue,
+        part: ReadExtent,
+        mode: ReadMode,
+    ) -> Result<RecordAndFrame, ReadError> {
+        let record_key = request.record_key.as_bytes();
+        let read = match self.read_record(record_key, value, part, mode) {
+            Err(ReadError::Moved) if self.is_location_current(record_key, value)? => {
                 Err(Error::Corrupt("row lies in a segment that is gone").into())
             }
             read => read,
         };
         match read {
             // A blocking read may reconstruct the record from parity.
-            Err(Refusal::Failed(_)) if access == Access::Now => Err(Refusal::NotNow),
-            Err(Refusal::Failed(error @ Error::Corrupt(_))) if request.want == Want::All => {
-                self.count(error);
+            Err(ReadError::Failed(_)) if mode == ReadMode::NonBlocking => {
+                Err(ReadError::WouldBlock)
+            }
+            Err(ReadError::Failed(error @ Error::Corrupt(_)))
+                if request.selector == VersionSelector::All =>
+            {
+                self.track_error(error);
                 Ok((None, None))
             }
             read => read,
@@ -254,132 +287,144 @@ impl Shared {
     }
 
     /// Whether the index leads to the same place still.
-    fn is_there(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
-        let (hash, mut there) = (self.seal.register_hash(register), false);
-        let born = value.head.born;
-        self.tree()
-            .rows(register, Some(born), hash, Access::Point, |_, current| {
-                there |= current.at == value.at;
-                !there && current.head.born == born
-            })?;
-        Ok(there)
+    fn is_location_current(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
+        let (hash, mut is_current) = (self.run_keys.filter_hash(record_key), false);
+        let created_seq = value.header.created_seq;
+        self.tree().visit_records(
+            record_key,
+            Some(created_seq),
+            hash,
+            ReadMode::Point,
+            |_, current| {
+                is_current |= current.location == value.location;
+                !is_current && current.header.created_seq == created_seq
+            },
+        )?;
+        Ok(is_current)
     }
 
-    fn read_row(
+    fn read_record(
         &self,
-        register: &[u8],
-        value: &Value,
-        part: Part,
-        access: Access,
-    ) -> Result<Found, Refusal> {
-        let read = match access {
-            Access::Now => self.read_log_now(value.at, part),
-            Access::Point | Access::Scan => self.read_log(value.at, part).map(Some),
+        record_key: &[u8],
+        value: &IndexValue,
+        part: ReadExtent,
+        mode: ReadMode,
+    ) -> Result<RecordAndFrame, ReadError> {
+        let read = match mode {
+            ReadMode::NonBlocking => self.read_log_cached(value.location, part),
+            ReadMode::Point | ReadMode::Scan => self.read_log(value.location, part).map(Some),
         };
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
-            Ok(None) => return Err(Refusal::NotNow),
-            Err(Error::Missing) => return Err(Refusal::Moved),
+            Ok(None) => return Err(ReadError::WouldBlock),
+            Err(Error::Missing) => return Err(ReadError::Moved),
             Err(error) => return Err(error.into()),
         };
-        let entry = bytes.row(&self.log_keys, value)?;
-        if entry.register() != register {
-            return Err(FOREIGN_ROW.into());
+        let entry = bytes.decrypt(&self.log_keys, value)?;
+        if entry.record_key() != record_key {
+            return Err(RECORD_MISMATCH.into());
         }
-        let row = Row {
-            head: value.head,
+        let record = Record {
+            header: value.header,
             files: entry.file_ids().collect(),
-            tail: Bytes::copy_from_slice(entry.tail()),
+            metadata: Bytes::copy_from_slice(entry.metadata()),
         };
-        let has_frame = part == Part::Whole && value.at.inline_len > 0;
+        let has_frame = part == ReadExtent::WithFrame && value.location.inline_len > 0;
         let inline = has_frame.then(|| bytes.into_frame());
-        Ok((Some(Arc::new(row)), inline))
+        Ok((Some(Arc::new(record)), inline))
     }
 
-    fn covers(&self, slot: Slot, order: Order) -> bool {
-        self.settled.read().covers(slot, order)
+    fn is_committed(&self, slot: Slot, seq: SequenceNumber) -> bool {
+        self.watermarks.read().covers(slot, seq)
     }
 
     /// Reads a page of a scan, which ends early behind so many marks of entries that are gone.
-    pub(super) fn read_page(&self, scan: &Scan, marks_max: usize) -> Result<ScanPage, Error> {
-        self.try_page(scan, marks_max)
-            .map_err(|error| self.count(error))
+    pub(super) fn read_page(&self, scan: &Scan, max_deletions: usize) -> Result<ScanPage, Error> {
+        self.try_read_page(scan, max_deletions)
+            .map_err(|error| self.track_error(error))
     }
 
     /// Whether a row has no shard, or no more of it is left than the index has.
-    fn is_bare(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
-        let is_gone = self.is_gone(register, value)?;
-        if is_gone {
-            self.found_bare.call_once(|| {
+    fn is_incomplete(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
+        let is_lost = self.is_lost_from_log(record_key, value)?;
+        if is_lost {
+            self.log_loss_reported.call_once(|| {
                 let path = self.root.path().display();
                 tracing::error!(%path, "a part of the log is gone: its rows are rebuilt");
-                self.root.note_lost_files();
+                self.root.set_lost_files();
             });
         }
-        Ok(is_gone || value.at.inline_len == len32(NO_SHARD.len()))
+        Ok(is_lost || value.location.inline_len == len32(NO_SHARD.len()))
     }
 
     /// Whether a row is gone from the log. Only what lies in no sound segment is read for that.
-    fn is_gone(&self, register: &[u8], value: &Value) -> Result<bool, Error> {
-        if self.segments.is_sound(value.at.segment) {
+    fn is_lost_from_log(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
+        if self.segments.is_healthy(value.location.segment) {
             return Ok(false);
         }
-        match self.read_row(register, value, Part::Whole, Access::Point) {
-            Err(Refusal::Moved) => self.is_there(register, value),
-            read => Ok(matches!(read, Err(Refusal::Failed(Error::Corrupt(_))))),
+        match self.read_record(record_key, value, ReadExtent::WithFrame, ReadMode::Point) {
+            Err(ReadError::Moved) => self.is_location_current(record_key, value),
+            read => Ok(matches!(read, Err(ReadError::Failed(Error::Corrupt(_))))),
         }
     }
 
-    fn try_page(&self, scan: &Scan, marks_max: usize) -> Result<ScanPage, Error> {
-        let start = scan.start.as_slice().max(&scan.prefix).max(&keys::ROWS);
-        let mut walk = self.tree().walk(start)?;
-        let (mut page, mut marks) = (Page::new(scan), 0);
+    fn try_read_page(&self, scan: &Scan, max_deletions: usize) -> Result<ScanPage, Error> {
+        let start = scan
+            .start
+            .as_slice()
+            .max(&scan.prefix)
+            .max(&keys::RECORDS_START);
+        let mut iter = self.tree().iter_from(start)?;
+        let (mut builder, mut deletions) = (PageBuilder::new(scan), 0);
         loop {
-            let next = walk.next_entry()?;
+            let next = iter.next_entry()?;
             let Some((key, value)) = next.filter(|(key, _)| key.starts_with(&scan.prefix)) else {
                 // The last register of all, or of the prefix.
-                page.end_register(&self.settled.read());
-                return Ok(page.page);
+                builder.end_key(&self.watermarks.read());
+                return Ok(builder.page);
             };
-            let Some((register, _)) = key.split_last_chunk::<{ Register::ROW_LEN }>() else {
+            let Some((record_key, _)) = key.split_last_chunk::<{ RecordKey::SEQ_SUFFIX_LEN }>()
+            else {
                 continue;
             };
-            marks += usize::from(value.is_none());
-            let is_tired = marks > marks_max && register > start;
-            if (value.is_some() || is_tired) && page.is_new(register) {
-                let skip = page.end_register(&self.settled.read());
-                if let Some(to) = skip.filter(|to| key < to.as_slice()) {
-                    if page.is_full() || is_tired {
-                        page.page.next = Some(to);
-                        return Ok(page.page);
+            deletions += usize::from(value.is_none());
+            let over_budget = deletions > max_deletions && record_key > start;
+            if (value.is_some() || over_budget) && builder.is_new_key(record_key) {
+                let skip = builder.end_key(&self.watermarks.read());
+                if let Some(next_start) = skip.filter(|next_start| key < next_start.as_slice()) {
+                    if builder.is_full() || over_budget {
+                        builder.page.next = Some(next_start);
+                        return Ok(builder.page);
                     }
-                    walk.seek(&to)?;
+                    iter.seek(&next_start)?;
                     continue;
                 }
-                if page.is_full() || is_tired {
-                    page.page.next = Some(register.to_vec());
-                    return Ok(page.page);
+                if builder.is_full() || over_budget {
+                    builder.page.next = Some(record_key.to_vec());
+                    return Ok(builder.page);
                 }
-                page.begin_register(register);
+                builder.begin_key(record_key);
             }
             let Some(value) = value else { continue };
             let value =
                 decode_value(key, value).ok_or(Error::Corrupt("index entry does not parse"))?;
-            let bare = scan.want == Want::All && self.is_bare(register, &value)?;
-            page.row(&value, bare, &self.settled.read());
+            let incomplete =
+                scan.selector == VersionSelector::All && self.is_incomplete(record_key, &value)?;
+            builder.push_record(&value, incomplete, &self.watermarks.read());
         }
     }
 
     /// Reads the small store.
     pub(super) fn read_meta(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        self.try_meta(prefix).map_err(|error| self.count(error))
+        self.try_read_meta(prefix)
+            .map_err(|error| self.track_error(error))
     }
 
-    fn try_meta(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    fn try_read_meta(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let start = keys::meta_key(prefix);
-        let mut walk = self.tree().walk(&start)?;
+        let mut iter = self.tree().iter_from(&start)?;
         let mut found = Vec::new();
-        while let Some((key, value)) = walk.next_under(&start)? {
+        while let Some((key, value)) = iter.next_with_prefix(&start)? {
             let Some(name) = keys::meta_name(key) else {
                 break;
             };
@@ -392,63 +437,63 @@ impl Shared {
 }
 
 /// A page in the making.
-struct Page<'s> {
+struct PageBuilder<'s> {
     scan: &'s Scan,
     page: ScanPage,
     /// Where the register's bytes begin in the page's names, and its first row.
-    register: Option<(usize, usize)>,
-    chooser: Chooser,
+    key_start: Option<(usize, usize)>,
+    filter: RecordFilter,
     stopped: bool,
     slot: Slot,
 }
 
-impl<'s> Page<'s> {
+impl<'s> PageBuilder<'s> {
     fn new(scan: &'s Scan) -> Self {
         Self {
             scan,
             page: ScanPage::default(),
-            register: None,
-            chooser: Chooser::new(scan.want),
+            key_start: None,
+            filter: RecordFilter::new(scan.selector),
             stopped: false,
             slot: Slot::new(0),
         }
     }
 
-    fn current(&self) -> Option<&[u8]> {
-        let (from, _) = self.register?;
-        self.page.names.get(from..)
+    fn current_key(&self) -> Option<&[u8]> {
+        let (from, _) = self.key_start?;
+        self.page.key_bytes.get(from..)
     }
 
-    fn is_new(&self, register: &[u8]) -> bool {
-        self.current() != Some(register)
+    fn is_new_key(&self, record_key: &[u8]) -> bool {
+        self.current_key() != Some(record_key)
     }
 
     fn is_full(&self) -> bool {
-        self.page.rows.len() >= self.scan.rows_max.max(1)
+        self.page.records.len() >= self.scan.max_records.max(1)
     }
 
-    fn begin_register(&mut self, register: &[u8]) {
-        self.register = Some((self.page.names.len(), self.page.rows.len()));
-        self.page.names.extend_from_slice(register);
-        self.chooser = Chooser::new(self.scan.want);
+    fn begin_key(&mut self, record_key: &[u8]) {
+        self.key_start = Some((self.page.key_bytes.len(), self.page.records.len()));
+        self.page.key_bytes.extend_from_slice(record_key);
+        self.filter = RecordFilter::new(self.scan.selector);
         self.stopped = false;
     }
 
-    fn row(&mut self, value: &Value, bare: bool, settled: &Settled) {
-        let is_settled = settled.covers(value.slot, value.head.order);
+    fn push_record(&mut self, value: &IndexValue, incomplete: bool, watermarks: &Watermarks) {
+        let is_committed = watermarks.covers(value.slot, value.header.seq);
         if self.stopped {
             return;
         }
-        match self.chooser.choose(&value.head, || is_settled) {
+        match self.filter.choose(&value.header, || is_committed) {
             Choice::Take => {
-                let from = self.register.map_or(0, |(from, _)| from);
-                let register = offset(from)..offset(self.page.names.len());
+                let from = self.key_start.map_or(0, |(from, _)| from);
+                let record_key = offset(from)..offset(self.page.key_bytes.len());
                 self.slot = value.slot;
-                self.page.rows.push(ScanRow {
-                    register,
-                    head: value.head,
-                    settled: is_settled,
-                    bare,
+                self.page.records.push(ScanRecord {
+                    record_key,
+                    header: value.header,
+                    committed: is_committed,
+                    incomplete,
                 });
             }
             Choice::Skip => {}
@@ -457,15 +502,17 @@ impl<'s> Page<'s> {
     }
 
     /// Ends a register. Says where to go on if names may be skipped behind it.
-    fn end_register(&mut self, settled: &Settled) -> Option<Vec<u8>> {
-        let (from, first_row) = self.register.take()?;
+    fn end_key(&mut self, watermarks: &Watermarks) -> Option<Vec<u8>> {
+        let (from, first_record) = self.key_start.take()?;
         let delimiter = self.scan.delimiter.as_deref()?;
-        let newest = self.page.rows.get(first_row)?;
-        if !self.scan.want.shows(&newest.head) || !settled.covers(self.slot, newest.head.order) {
+        let newest = self.page.records.get(first_record)?;
+        if !self.scan.selector.is_listed(&newest.header)
+            || !watermarks.covers(self.slot, newest.header.seq)
+        {
             return None;
         }
-        let register = self.page.names.get(from..)?;
-        successor(common_prefix(register, &self.scan.prefix, delimiter)?)
+        let record_key = self.page.key_bytes.get(from..)?;
+        successor(common_prefix(record_key, &self.scan.prefix, delimiter)?)
     }
 }
 
@@ -474,15 +521,15 @@ fn offset(len: usize) -> u32 {
 }
 
 /// A register's name up to and including the first delimiter behind the prefix, in its key.
-fn common_prefix<'r>(register: &'r [u8], prefix: &[u8], delimiter: &[u8]) -> Option<&'r [u8]> {
-    let name = register.get(Register::HEAD_LEN..)?;
+fn common_prefix<'r>(record_key: &'r [u8], prefix: &[u8], delimiter: &[u8]) -> Option<&'r [u8]> {
+    let name = record_key.get(RecordKey::PREFIX_LEN..)?;
     let key = name.split(|byte| *byte == 0).next()?;
-    let from = prefix.len().saturating_sub(Register::HEAD_LEN);
-    let at = find(key.get(from..)?, delimiter)?;
-    register.get(..Register::HEAD_LEN + from + at + delimiter.len())
+    let from = prefix.len().saturating_sub(RecordKey::PREFIX_LEN);
+    let index = find_subslice(key.get(from..)?, delimiter)?;
+    record_key.get(..RecordKey::PREFIX_LEN + from + index + delimiter.len())
 }
 
-fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
+fn find_subslice(bytes: &[u8], part: &[u8]) -> Option<usize> {
     bytes
         .windows(part.len().max(1))
         .position(|window| window == part)

@@ -13,14 +13,14 @@ use rustix::io::Errno;
 use types::DriveId;
 
 use super::batch::{self, ALIGN, Batch, HEADER_LEN};
-use super::log::Position;
+use super::log::LogPosition;
 use super::parity::{correct, parity_of, xor_into};
-use super::segment::{Contents, ENTRY_LEN_MAX, FIRST_BATCH, Segment, Segments};
-use crate::fault::is_unreadable;
+use super::segment::{Contents, FIRST_BATCH_OFFSET, MAX_ENTRY_LEN, Segment, Segments};
+use crate::os_error::is_unreadable;
 
 /// How far behind the end of what is whole a later batch is looked for. No batch is longer, so
 /// whatever follows a damaged one begins within this.
-const LOOK_AHEAD: u64 = 2 * ENTRY_LEN_MAX as u64;
+const LOOK_AHEAD: u64 = 2 * MAX_ENTRY_LEN as u64;
 /// Bytes read at first: most segments that a start looks into are empty. It is more than a system
 /// reads ahead of a segment's header, which then no longer counts as a hole.
 const WINDOW_MIN: usize = 64 << 10;
@@ -28,9 +28,9 @@ const WINDOW_MIN: usize = 64 << 10;
 const WINDOW_MAX: usize = 1 << 20;
 
 /// What the tail of a log turned out to be.
-pub(super) struct Replayed {
+pub(super) struct ReplayOutcome {
     /// Where the next batch goes.
-    pub(super) end: Position,
+    pub(super) end: LogPosition,
     /// The segment that `end` lies in; `None` if it is missing or unreadable.
     pub(super) active: Option<Arc<Segment>>,
     /// Prepared segments behind it, in order.
@@ -53,12 +53,12 @@ pub(super) fn replay(
     segments: &Segments,
     drive: DriveId,
     ids: &[u64],
-    from: Position,
+    from: LogPosition,
     writable: bool,
-    unreadable_max: usize,
+    max_unreadable: usize,
     mut apply: impl FnMut(&Batch<'_>, &Segment, u32) -> bool,
-) -> io::Result<Replayed> {
-    let mut out = Replayed {
+) -> io::Result<ReplayOutcome> {
+    let mut out = ReplayOutcome {
         end: from,
         active: None,
         spares: Vec::new(),
@@ -66,13 +66,13 @@ pub(super) fn replay(
     };
     let mut expected = from.segment;
     for id in ids.iter().copied().filter(|id| *id >= from.segment) {
-        let begin = if id == from.segment {
+        let start_offset = if id == from.segment {
             from.offset
         } else {
-            FIRST_BATCH
+            FIRST_BATCH_OFFSET
         };
-        let contents = match begin {
-            FIRST_BATCH => Contents::SpareUnlessFrom(out.end.next),
+        let contents = match start_offset {
+            FIRST_BATCH_OFFSET => Contents::SpareUnlessFrom(out.end.next_batch),
             _ => Contents::Batches,
         };
         let Some(segment) = segments.open_segment(id, writable, contents)? else {
@@ -81,25 +81,28 @@ pub(super) fn replay(
             // does not meet it again.
             out.damage = out.damage.or(Some("a segment's header is damaged"));
             expected = id + 1;
-            segments.skip(id);
-            let before = out.active.take().into_iter().chain(out.spares.drain(..));
-            before.for_each(|before| segments.insert(before));
+            segments.reserve_id(id);
+            let previous = out.active.take().into_iter().chain(out.spares.drain(..));
+            previous.for_each(|previous| segments.insert(previous));
             continue;
         };
         if id != expected {
             out.damage = out.damage.or(Some("a segment of the log is missing"));
         }
         expected = id + 1;
-        segment.used.store(u64::from(begin), Ordering::Relaxed);
+        segment
+            .used
+            .store(u64::from(start_offset), Ordering::Relaxed);
         if writable {
             segment.file.sync_data()?;
         }
-        let mut reader = Reader::of_tail(&segment, drive, segments.open_direct(id, false)?)?;
-        reader.enable_repair(segments, unreadable_max);
-        let found = read_segment(&mut reader, begin, &mut out, &mut apply)?;
+        let mut reader =
+            SegmentReader::uncached(&segment, drive, segments.open_direct(id, false)?)?;
+        reader.enable_repair(segments, max_unreadable);
+        let found = replay_segment(&mut reader, start_offset, &mut out, &mut apply)?;
         if found || id == from.segment {
-            if let Some(before) = out.active.replace(Arc::clone(&segment)) {
-                segments.insert(before);
+            if let Some(previous) = out.active.replace(Arc::clone(&segment)) {
+                segments.insert(previous);
             }
             // Unused segments before one in use are not given out again.
             out.spares
@@ -111,11 +114,11 @@ pub(super) fn replay(
     }
     if out.active.is_none()
         && (out.end
-            != Position {
+            != LogPosition {
                 segment: 1,
-                offset: FIRST_BATCH,
-                next: 1,
-                chain: 0,
+                offset: FIRST_BATCH_OFFSET,
+                next_batch: 1,
+                prev_crc: 0,
             }
             || !ids.is_empty())
     {
@@ -125,24 +128,24 @@ pub(super) fn replay(
 }
 
 /// Reads one segment; `true` if it holds a batch that belongs to the log's tail.
-fn read_segment(
-    reader: &mut Reader<'_>,
-    begin: u32,
-    out: &mut Replayed,
+fn replay_segment(
+    reader: &mut SegmentReader<'_>,
+    start_offset: u32,
+    out: &mut ReplayOutcome,
     apply: &mut impl FnMut(&Batch<'_>, &Segment, u32) -> bool,
 ) -> io::Result<bool> {
-    let mut at = u64::from(begin);
+    let mut pos = u64::from(start_offset);
     let mut found = false;
     loop {
         let segment = reader.segment;
-        let next = out.end.next;
-        let sound = match reader.load(at)? {
+        let next = out.end.next_batch;
+        let valid = match reader.load(pos)? {
             Some(batch) if batch.header.number >= next => {
                 // Numbers may leap, the chain does not.
-                if batch.header.chain != out.end.chain && out.damage.is_none() {
+                if batch.header.prev_crc != out.end.prev_crc && out.damage.is_none() {
                     out.damage = Some("a batch of the log is damaged or missing");
                 }
-                let offset = u32::try_from(at).map_err(io::Error::other)?;
+                let offset = u32::try_from(pos).map_err(io::Error::other)?;
                 if !apply(&batch.as_batch(), segment, offset) {
                     out.damage = out.damage.or(Some("an entry of the log does not parse"));
                 }
@@ -150,21 +153,21 @@ fn read_segment(
             }
             _ => None,
         };
-        match sound {
+        match valid {
             Some((header, crc, end)) => {
-                at = end;
+                pos = end;
                 found = true;
-                out.end = Position {
+                out.end = LogPosition {
                     segment: segment.id,
-                    offset: u32::try_from(at).map_err(io::Error::other)?,
-                    next: header.number + 1,
-                    chain: crc,
+                    offset: u32::try_from(pos).map_err(io::Error::other)?,
+                    next_batch: header.number + 1,
+                    prev_crc: crc,
                 };
-                segment.used.store(at, Ordering::Relaxed);
-                segment.last.store(header.number, Ordering::Relaxed);
+                segment.used.store(pos, Ordering::Relaxed);
+                segment.last_batch.store(header.number, Ordering::Relaxed);
             }
-            None => match reader.later_batch(at, next)? {
-                Some(later) => at = later,
+            None => match reader.find_later_batch(pos, next)? {
+                Some(later) => pos = later,
                 None => return Ok(found),
             },
         }
@@ -175,7 +178,7 @@ fn read_segment(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
     /// From memory, if they are there.
-    Memory,
+    PageCache,
     /// From the disk.
     Disk,
 }
@@ -205,7 +208,7 @@ impl LoadedBatch {
 }
 
 /// Reads batches of one segment through a window.
-pub(super) struct Reader<'s> {
+pub(super) struct SegmentReader<'s> {
     segment: &'s Segment,
     drive: DriveId,
     /// `None` accepts any nonce.
@@ -214,17 +217,17 @@ pub(super) struct Reader<'s> {
     repair: Option<&'s Segments>,
     /// Offsets of unreadable blocks, which read as zeros and so fail their batch's checksum.
     unreadable: BTreeSet<u64>,
-    unreadable_max: usize,
+    max_unreadable: usize,
     /// The same file, past what memory holds of it.
     direct: Option<File>,
     /// Whole blocks; it begins somewhere in `memory`, where a direct read may put them.
     window: Range<usize>,
-    window_at: u64,
-    window_from: Source,
-    memory: Vec<u8>,
+    window_offset: u64,
+    window_source: Source,
+    buffer: Vec<u8>,
 }
 
-impl<'s> Reader<'s> {
+impl<'s> SegmentReader<'s> {
     /// A reader of a segment that was opened with its header.
     pub(super) fn new(segment: &'s Segment, drive: DriveId) -> Self {
         Self {
@@ -233,18 +236,18 @@ impl<'s> Reader<'s> {
             nonce: Some(segment.nonce),
             repair: None,
             unreadable: BTreeSet::new(),
-            unreadable_max: 0,
+            max_unreadable: 0,
             direct: None,
             window: 0..0,
-            window_at: 0,
-            window_from: Source::Memory,
-            memory: Vec::new(),
+            window_offset: 0,
+            window_source: Source::PageCache,
+            buffer: Vec::new(),
         }
     }
 
     /// A reader of a segment of the tail: `direct` is the same file, read from the disk. Without it what
     /// memory holds is dropped, as far as the system does that.
-    pub(super) fn of_tail(
+    pub(super) fn uncached(
         segment: &'s Segment,
         drive: DriveId,
         direct: Option<File>,
@@ -252,39 +255,40 @@ impl<'s> Reader<'s> {
         let mut reader = Self::new(segment, drive);
         match direct {
             Some(direct) => reader.direct = Some(direct),
-            None => reader.forget()?,
+            None => reader.drop_page_cache()?,
         }
         Ok(reader)
     }
 
     /// Reconstructs damaged batches if the log has parity, tolerating that many unreadable blocks.
-    pub(super) fn enable_repair(&mut self, segments: &'s Segments, unreadable_max: usize) {
+    pub(super) fn enable_repair(&mut self, segments: &'s Segments, max_unreadable: usize) {
         if segments.has_parity() {
-            (self.repair, self.unreadable_max) = (Some(segments), unreadable_max);
+            (self.repair, self.max_unreadable) = (Some(segments), max_unreadable);
         }
     }
 
     /// Returns the offset and header of the first intact batch, whatever its nonce.
     pub(super) fn first_batch(&mut self) -> io::Result<Option<(u64, batch::Header)>> {
         self.nonce = None;
-        let Some(at) = self.later_batch(0, 0)? else {
+        let Some(pos) = self.find_later_batch(0, 0)? else {
             return Ok(None);
         };
-        Ok(self.batch(at)?.map(|batch| (at, batch.header)))
+        Ok(self.read_batch(pos)?.map(|batch| (pos, batch.header)))
     }
 
     /// Reads the batch at `start`, repairing one damaged block if it has parity.
     pub(super) fn load(&mut self, start: u64) -> io::Result<Option<LoadedBatch>> {
-        let Some(Batch { header, crc, .. }) = self.batch(start)? else {
+        let Some(Batch { header, crc, .. }) = self.read_batch(start)? else {
             return self.reconstruct(start);
         };
         let source = self.best_source();
         let bytes = self
-            .bytes(start, header.len as usize, source)?
+            .read_bytes(start, header.len as usize, source)?
             .unwrap_or_default()
             .to_vec();
         let mut end = start + u64::from(header.len);
-        if self.repair.is_some() && self.bytes(end, ALIGN, source)? == Some(&parity_of(&bytes)[..])
+        if self.repair.is_some()
+            && self.read_bytes(end, ALIGN, source)? == Some(&parity_of(&bytes)[..])
         {
             end += ALIGN as u64;
         }
@@ -302,7 +306,7 @@ impl<'s> Reader<'s> {
             return Ok(None);
         }
         let source = self.best_source();
-        if let Some((header, _)) = self.header(start, source)?
+        if let Some((header, _)) = self.read_header(start, source)?
             && let Some(batch) = self.correct_batch(start, header.len)?
         {
             return Ok(Some(batch));
@@ -310,15 +314,16 @@ impl<'s> Reader<'s> {
         // The header may be damaged, so the length is unknown. The running parity of the following
         // blocks turns into the header when it reaches the batch's parity block.
         let mut candidate = [0xff; HEADER_LEN];
-        let mut at = start;
-        while let Some(next) = self.next_block(at, start + LOOK_AHEAD)? {
-            at = next;
+        let mut pos = start;
+        while let Some(next) = self.next_block(pos, start + LOOK_AHEAD)? {
+            pos = next;
             xor_into(
                 &mut candidate,
-                self.bytes(at, HEADER_LEN, source)?.unwrap_or_default(),
+                self.read_bytes(pos, HEADER_LEN, source)?
+                    .unwrap_or_default(),
             );
-            if let Some((header, _)) = batch::peek(&candidate)
-                && start + u64::from(header.len) == at
+            if let Some((header, _)) = batch::peek_header(&candidate)
+                && start + u64::from(header.len) == pos
                 && Some(header.nonce) == self.nonce
                 && let Some(batch) = self.correct_batch(start, header.len)?
             {
@@ -330,9 +335,10 @@ impl<'s> Reader<'s> {
 
     /// Corrects a batch of `len` bytes by its parity, in memory and on disk.
     fn correct_batch(&mut self, start: u64, len: u32) -> io::Result<Option<LoadedBatch>> {
-        let stored = self.bytes(start, len as usize + ALIGN, self.best_source())?;
+        let stored = self.read_bytes(start, len as usize + ALIGN, self.best_source())?;
         let mut bytes = stored.unwrap_or_default().to_vec();
-        let Some((offset, (header, crc))) = correct(&mut bytes).zip(batch::peek(&bytes)) else {
+        let Some((offset, (header, crc))) = correct(&mut bytes).zip(batch::peek_header(&bytes))
+        else {
             return Ok(None);
         };
         // After a torn write, the parity can be that of a batch from before the file was recycled.
@@ -354,18 +360,18 @@ impl<'s> Reader<'s> {
     }
 
     /// Returns the next block after `at` and before `end`, skipping holes.
-    fn next_block(&self, at: u64, end: u64) -> io::Result<Option<u64>> {
-        let mut at = at + ALIGN as u64;
-        if at >= self.window_at + self.window.len() as u64 {
-            match next_data(&self.segment.file, at)? {
-                Some(data) => at = at.max(data / ALIGN as u64 * ALIGN as u64),
+    fn next_block(&self, pos: u64, end: u64) -> io::Result<Option<u64>> {
+        let mut pos = pos + ALIGN as u64;
+        if pos >= self.window_offset + self.window.len() as u64 {
+            match next_data(&self.segment.file, pos)? {
+                Some(data) => pos = pos.max(data / ALIGN as u64 * ALIGN as u64),
                 None => return Ok(None),
             }
         }
-        Ok((at < end.min(self.segment.len)).then_some(at))
+        Ok((pos < end.min(self.segment.len)).then_some(pos))
     }
 
-    fn forget(&mut self) -> io::Result<()> {
+    fn drop_page_cache(&mut self) -> io::Result<()> {
         self.direct = None;
         match rustix::fs::fadvise(&self.segment.file, 0, None, Advice::DontNeed) {
             // A file system in memory alone.
@@ -377,76 +383,81 @@ impl<'s> Reader<'s> {
     fn best_source(&self) -> Source {
         match self.direct {
             Some(_) => Source::Disk,
-            None => Source::Memory,
+            None => Source::PageCache,
         }
     }
 
     /// The whole batch at `at`, if there is one of this segment's life.
-    fn batch(&mut self, at: u64) -> io::Result<Option<Batch<'_>>> {
+    fn read_batch(&mut self, pos: u64) -> io::Result<Option<Batch<'_>>> {
         let source = self.best_source();
-        let Some((header, _)) = self.header(at, source)? else {
+        let Some((header, _)) = self.read_header(pos, source)? else {
             return Ok(None);
         };
         let len = usize::try_from(header.len).unwrap_or(usize::MAX);
-        Ok(self.bytes(at, len, source)?.and_then(batch::open))
+        Ok(self.read_bytes(pos, len, source)?.and_then(batch::decode))
     }
 
-    fn header(&mut self, at: u64, source: Source) -> io::Result<Option<(batch::Header, u64)>> {
+    fn read_header(
+        &mut self,
+        pos: u64,
+        source: Source,
+    ) -> io::Result<Option<(batch::Header, u64)>> {
         let (drive, nonce) = (self.drive, self.nonce);
-        let Some(bytes) = self.bytes(at, HEADER_LEN, source)? else {
+        let Some(bytes) = self.read_bytes(pos, HEADER_LEN, source)? else {
             return Ok(None);
         };
-        Ok(batch::peek(bytes).filter(|(header, _)| {
+        Ok(batch::peek_header(bytes).filter(|(header, _)| {
             header.drive == drive && nonce.is_none_or(|nonce| header.nonce == nonce)
         }))
     }
 
     /// Where behind `at` a whole batch of that number or a later one begins, if any does.
-    pub(super) fn later_batch(&mut self, at: u64, number: u64) -> io::Result<Option<u64>> {
-        let end = at.saturating_add(LOOK_AHEAD);
-        let mut at = at;
-        while let Some(next) = self.next_block(at, end)? {
-            at = next;
+    pub(super) fn find_later_batch(&mut self, pos: u64, number: u64) -> io::Result<Option<u64>> {
+        let end = pos.saturating_add(LOOK_AHEAD);
+        let mut pos = pos;
+        while let Some(next) = self.next_block(pos, end)? {
+            pos = next;
             // Only a look: what is found is read again by whoever relies on it.
-            let due = self
-                .header(at, Source::Memory)?
+            let is_candidate = self
+                .read_header(pos, Source::PageCache)?
                 .is_some_and(|(header, _)| header.number >= number);
-            if due && self.batch(at)?.is_some() {
-                return Ok(Some(at));
+            if is_candidate && self.read_batch(pos)?.is_some() {
+                return Ok(Some(pos));
             }
         }
         Ok(None)
     }
 
-    fn bytes(&mut self, at: u64, len: usize, source: Source) -> io::Result<Option<&[u8]>> {
-        let end = at.saturating_add(len as u64);
+    fn read_bytes(&mut self, pos: u64, len: usize, source: Source) -> io::Result<Option<&[u8]>> {
+        let end = pos.saturating_add(len as u64);
         if end > self.segment.len {
             return Ok(None);
         }
-        let within = at >= self.window_at && end <= self.window_at + self.window.len() as u64;
-        if !within || source == Source::Disk && self.window_from == Source::Memory {
-            match self.fill(at, len, source) {
+        let within =
+            pos >= self.window_offset && end <= self.window_offset + self.window.len() as u64;
+        if !within || source == Source::Disk && self.window_source == Source::PageCache {
+            match self.fill(pos, len, source) {
                 Err(error) if is_unreadable(&error) => self.fill_by_block()?,
                 filled => filled?,
             }
         }
-        let from = usize::try_from(at - self.window_at).unwrap_or(usize::MAX);
-        let window = self.memory.get(self.window.clone()).unwrap_or_default();
+        let from = usize::try_from(pos - self.window_offset).unwrap_or(usize::MAX);
+        let window = self.buffer.get(self.window.clone()).unwrap_or_default();
         Ok(window.get(from..from + len))
     }
 
     /// Reads the window again block by block, so that a bad sector affects only its own block.
     fn fill_by_block(&mut self) -> io::Result<()> {
-        self.window_from = self.best_source();
+        self.window_source = self.best_source();
         let file = self.direct.as_ref().unwrap_or(&self.segment.file);
-        let window = self.memory.get_mut(self.window.clone()).unwrap_or_default();
-        for (block, at) in window
+        let window = self.buffer.get_mut(self.window.clone()).unwrap_or_default();
+        for (block, pos) in window
             .chunks_mut(ALIGN)
-            .zip((self.window_at..).step_by(ALIGN))
+            .zip((self.window_offset..).step_by(ALIGN))
         {
-            if let Err(error) = read_exact(file, block, at) {
-                self.unreadable.insert(at);
-                if !is_unreadable(&error) || self.unreadable.len() > self.unreadable_max {
+            if let Err(error) = read_exact(file, block, pos) {
+                self.unreadable.insert(pos);
+                if !is_unreadable(&error) || self.unreadable.len() > self.max_unreadable {
                     return Err(error);
                 }
                 block.fill(0);
@@ -456,49 +467,51 @@ impl<'s> Reader<'s> {
     }
 
     /// Reads a window that begins at `at`.
-    fn fill(&mut self, at: u64, len: usize, source: Source) -> io::Result<()> {
-        let rest = usize::try_from(self.segment.len - at).unwrap_or(usize::MAX);
+    fn fill(&mut self, pos: u64, len: usize, source: Source) -> io::Result<()> {
+        let rest = usize::try_from(self.segment.len - pos).unwrap_or(usize::MAX);
         let ahead = (2 * self.window.len()).clamp(WINDOW_MIN, WINDOW_MAX);
         let len = len.max(ahead).next_multiple_of(ALIGN).min(rest);
-        if self.memory.len() < len + ALIGN {
+        if self.buffer.len() < len + ALIGN {
             // The old contents are not needed, and zeroed pages are cheaper than `resize`.
-            self.memory = vec![0; len + ALIGN];
+            self.buffer = vec![0; len + ALIGN];
         }
-        let from = self.memory.as_ptr().align_offset(ALIGN).min(ALIGN);
+        let from = self.buffer.as_ptr().align_offset(ALIGN).min(ALIGN);
         self.window = from..from + len;
-        let Some(window) = self.memory.get_mut(self.window.clone()) else {
+        let Some(window) = self.buffer.get_mut(self.window.clone()) else {
             return Ok(());
         };
-        (self.window_at, self.window_from) = (at, source);
+        (self.window_offset, self.window_source) = (pos, source);
         if source == Source::Disk
             && let Some(direct) = &self.direct
         {
-            match read_exact(direct, window, at) {
+            match read_exact(direct, window, pos) {
                 // Blocks larger than ours, say: then as where there are no direct reads.
-                Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.forget()?,
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    self.drop_page_cache()?
+                }
                 read => return read,
             }
         }
-        let window = self.memory.get_mut(self.window.clone());
-        read_exact(&self.segment.file, window.unwrap_or_default(), at)
+        let window = self.buffer.get_mut(self.window.clone());
+        read_exact(&self.segment.file, window.unwrap_or_default(), pos)
     }
 }
 
 /// Where the next bytes lie that were ever written, from `at` on: most of a prepared segment is a
 /// hole, and a start need not read through it.
-fn next_data(file: &File, at: u64) -> io::Result<Option<u64>> {
-    match rustix::fs::seek(file, SeekFrom::Data(at)) {
+fn next_data(file: &File, pos: u64) -> io::Result<Option<u64>> {
+    match rustix::fs::seek(file, SeekFrom::Data(pos)) {
         Ok(data) => Ok(Some(data)),
         Err(Errno::NXIO) => Ok(None),
         // A file system that does not tell.
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(at)),
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(pos)),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Reads all of `bytes`; what a file lacks is zero.
-fn read_exact(file: &File, bytes: &mut [u8], at: u64) -> io::Result<()> {
-    match file.read_exact_at(bytes, at) {
+fn read_exact(file: &File, bytes: &mut [u8], pos: u64) -> io::Result<()> {
+    match file.read_exact_at(bytes, pos) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             bytes.fill(0);
             Ok(())
@@ -509,24 +522,24 @@ fn read_exact(file: &File, bytes: &mut [u8], at: u64) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::batch::{self, PEERS};
+    use super::super::batch::{self, MAX_PEERS};
     use super::super::segment::SegmentHeader;
     use super::*;
-    use crate::files::Scratch;
+    use crate::files::TempDir;
 
     const DRIVE: DriveId = DriveId::from_bytes([2; 16]);
 
     fn batch(nonce: u64, number: u64) -> Vec<u8> {
         let mut batch = [vec![0; HEADER_LEN], vec![5; 6000]].concat();
-        batch::seal(&mut batch, DRIVE, nonce, number, 0, &[0; PEERS]);
+        batch::finalize(&mut batch, DRIVE, nonce, number, 0, &[0; MAX_PEERS]);
         batch
     }
 
     /// Fails if a batch counts that memory holds and the disk does not, or the other way round.
     #[test]
-    fn only_what_the_disk_holds_counts() {
-        let scratch = Scratch::new();
-        let paths = ["disk", "memory"].map(|name| scratch.path().join(name));
+    fn ignores_batches_that_exist_only_in_page_cache() {
+        let dir = TempDir::new();
+        let paths = ["disk", "memory"].map(|name| dir.path().join(name));
         let files = paths.clone().map(|path| {
             let file = File::options()
                 .create_new(true)
@@ -545,18 +558,18 @@ mod tests {
         };
         let [disk, memory] = files;
         let (first, second) = (batch(7, 1), batch(7, 2));
-        let at = u64::from(FIRST_BATCH);
-        let then = at + first.len() as u64;
+        let pos = u64::from(FIRST_BATCH_OFFSET);
+        let second_pos = pos + first.len() as u64;
         for file in [&disk, &memory] {
-            file.write_all_at(&first, at).unwrap();
+            file.write_all_at(&first, pos).unwrap();
         }
-        memory.write_all_at(&second, then).unwrap();
+        memory.write_all_at(&second, second_pos).unwrap();
         let segment = Segment::new(header, memory);
-        let mut reader = Reader::of_tail(&segment, DRIVE, Some(disk)).unwrap();
-        assert!(reader.batch(at).unwrap().is_some());
-        assert!(reader.batch(then).unwrap().is_none());
-        assert_eq!(reader.later_batch(at, 2).unwrap(), None, "nor behind");
-        let mut without = Reader::of_tail(&segment, DRIVE, None).unwrap();
-        assert!(without.batch(then).unwrap().is_some());
+        let mut reader = SegmentReader::uncached(&segment, DRIVE, Some(disk)).unwrap();
+        assert!(reader.read_batch(pos).unwrap().is_some());
+        assert!(reader.read_batch(second_pos).unwrap().is_none());
+        assert_eq!(reader.find_later_batch(pos, 2).unwrap(), None, "nor behind");
+        let mut buffered = SegmentReader::uncached(&segment, DRIVE, None).unwrap();
+        assert!(buffered.read_batch(second_pos).unwrap().is_some());
     }
 }

@@ -15,30 +15,30 @@ use rustix::io::Errno;
 use types::DriveId;
 
 use super::batch::ALIGN;
-use super::bytes::Fields;
+use super::bytes::FieldReader;
 use super::options::Limits;
-use super::replay::Reader;
-use crate::fault::is_unreadable;
+use super::replay::SegmentReader;
+use crate::os_error::is_unreadable;
 
 const MAGIC: [u8; 8] = *b"sarsens1";
-const CRC_AT: usize = ALIGN - 8;
+const CRC_OFFSET: usize = ALIGN - 8;
 /// Segments of a disk with room are this long.
 pub(super) const SEGMENT_LEN: u64 = 64 << 20;
 /// And no shorter than this on a small one: the longest entry must fit.
-const SEGMENT_LEN_MIN: u64 = 16 << 20;
+const MIN_SEGMENT_LEN: u64 = 16 << 20;
 /// No entry is longer.
-pub(super) const ENTRY_LEN_MAX: usize = 12 << 20;
+pub(super) const MAX_ENTRY_LEN: usize = 12 << 20;
 /// Where a segment's first batch begins.
-pub(super) const FIRST_BATCH: u32 = ALIGN as u32;
+pub(super) const FIRST_BATCH_OFFSET: u32 = ALIGN as u32;
 
 fn segment_len_for(disk_len: u64) -> u64 {
-    (disk_len / 64).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN)
+    (disk_len / 64).clamp(MIN_SEGMENT_LEN, SEGMENT_LEN)
 }
 
 /// Returns the space that a new drive needs on a file system of `disk_len` bytes: its first log
 /// segment, the spare segments, and a margin for the index and some objects.
 pub fn min_drive_bytes(disk_len: u64) -> u64 {
-    2 * SEGMENT_LEN_MIN + SPARES as u64 * segment_len_for(disk_len)
+    2 * MIN_SEGMENT_LEN + TARGET_SPARES as u64 * segment_len_for(disk_len)
 }
 
 /// The block at the front of a segment.
@@ -63,7 +63,7 @@ impl SegmentHeader {
         for number in [self.id, self.nonce, self.len] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        bytes.resize(CRC_AT, 0);
+        bytes.resize(CRC_OFFSET, 0);
         let crc = crc_fast::crc64_nvme(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes
@@ -71,9 +71,9 @@ impl SegmentHeader {
 
     /// The inverse; `None` for anything else.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (front, crc) = bytes.get(..ALIGN)?.split_last_chunk::<8>()?;
-        let mut fields = Fields(front);
-        if fields.array()? != MAGIC || crc_fast::crc64_nvme(front) != u64::from_le_bytes(*crc) {
+        let (body, crc) = bytes.get(..ALIGN)?.split_last_chunk::<8>()?;
+        let mut fields = FieldReader(body);
+        if fields.array()? != MAGIC || crc_fast::crc64_nvme(body) != u64::from_le_bytes(*crc) {
             return None;
         }
         Some(Self {
@@ -102,9 +102,9 @@ pub(super) struct Segment {
     /// Where its last batch ends.
     pub(super) used: AtomicU64,
     /// The number of its last batch.
-    pub(super) last: AtomicU64,
+    pub(super) last_batch: AtomicU64,
     /// Whether its file was found to be another or a shorter one than was written.
-    pub(super) doubted: AtomicBool,
+    pub(super) suspect: AtomicBool,
 }
 
 impl Segment {
@@ -115,9 +115,9 @@ impl Segment {
             len: header.len,
             file,
             live: AtomicU64::new(0),
-            used: AtomicU64::new(u64::from(FIRST_BATCH)),
-            last: AtomicU64::new(0),
-            doubted: AtomicBool::new(false),
+            used: AtomicU64::new(u64::from(FIRST_BATCH_OFFSET)),
+            last_batch: AtomicU64::new(0),
+            suspect: AtomicBool::new(false),
         }
     }
 
@@ -132,7 +132,7 @@ impl Segment {
         };
         Self {
             used: self.used.load(Ordering::Relaxed).into(),
-            ..Self::new(header, crate::fault::tests::unreadable())
+            ..Self::new(header, crate::os_error::tests::unreadable_file())
         }
     }
 
@@ -150,7 +150,7 @@ impl Segment {
     fn with_hole(self: Arc<Self>) -> Option<(Arc<Self>, u64)> {
         let hole = rustix::fs::seek(&self.file, SeekFrom::Hole(0)).ok()?;
         // The header stays, whatever the file system says of it.
-        let hole = hole.max(FIRST_BATCH.into());
+        let hole = hole.max(FIRST_BATCH_OFFSET.into());
         (hole < self.len).then_some((self, hole))
     }
 
@@ -160,7 +160,7 @@ impl Segment {
     }
 
     /// Counts bytes out.
-    pub(super) fn free(&self, bytes: u64) {
+    pub(super) fn sub_live(&self, bytes: u64) {
         let _ = self
             .live
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |live| {
@@ -189,7 +189,7 @@ pub(super) struct Segments {
     in_use: RwLock<BTreeMap<u64, Arc<Segment>>>,
     spares: Mutex<Spares>,
     /// How many there are: each batch asks, and a lock may be held as long as a disk takes.
-    ready: AtomicUsize,
+    spare_count: AtomicUsize,
     /// Whether each new batch is followed by a parity block.
     has_parity: bool,
     /// Whether reconstructed blocks are written back.
@@ -204,31 +204,31 @@ struct Spares {
 }
 
 /// How many prepared segments there are to be: one for anything, and what is kept.
-pub(super) const SPARES: usize = KEPT + 1;
+pub(super) const TARGET_SPARES: usize = RESERVED_SPARES + 1;
 /// How many are kept for what frees space on a full disk: deletions that come faster than
 /// segments come back do not get to the last one at once.
-const KEPT: usize = 2;
+const RESERVED_SPARES: usize = 2;
 /// Of a segment with no other behind it, this part is kept for the collector and for intent.
-const COLLECTION_PART: u64 = 2;
+const GC_RESERVE_DIVISOR: u64 = 2;
 /// And this part for intent alone.
-const INTENT_PART: u64 = 8;
+const META_RESERVE_DIVISOR: u64 = 8;
 
 /// A fresh segment is filled in steps of this length.
-const FILL_STEP: usize = 1 << 20;
+const ZERO_FILL_STEP: usize = 1 << 20;
 /// And not before this part of the one before it is used.
-const FILL_AFTER: u64 = 4;
+const ZERO_FILL_DIVISOR: u64 = 4;
 
 /// What the next segment is wanted for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum WritePurpose {
     /// New bytes: some spares stay, and where one of these went nothing follows it.
-    Growth,
+    Data,
     /// Fences, marks, deletions: all spares may go, but for what the others need of the last.
-    Upkeep,
+    Maintenance,
     /// Rows of a segment that gives all of its space back once they are elsewhere.
-    Collection,
+    Gc,
     /// The small store, without which no server starts: all there is.
-    Intent,
+    Meta,
 }
 
 /// What is known about a segment without its header.
@@ -256,7 +256,7 @@ impl Segments {
         let disk = rustix::fs::fstatvfs(&directory)?;
         let disk_len = disk.f_blocks.saturating_mul(disk.f_frsize);
         let len = segment_len_for(disk_len);
-        let len = len.min(limits.segment_len_max) / ALIGN as u64 * ALIGN as u64;
+        let len = len.min(limits.max_segment_len) / ALIGN as u64 * ALIGN as u64;
         Ok(Self {
             directory,
             drive,
@@ -266,7 +266,7 @@ impl Segments {
                 next_id: 1,
                 ..Spares::default()
             }),
-            ready: AtomicUsize::new(0),
+            spare_count: AtomicUsize::new(0),
             has_parity: false,
             writes_repairs: false,
             repairs: AtomicU64::new(0),
@@ -306,11 +306,11 @@ impl Segments {
 
     /// Prefers direct I/O: a failed buffered write would also fail the committer's next sync.
     fn write_block(&self, id: u64, offset: u64, block: &[u8]) -> io::Result<()> {
-        let mut memory = Vec::<u8>::with_capacity(2 * ALIGN);
-        let padding = memory.as_ptr().align_offset(ALIGN).min(ALIGN);
-        memory.resize(padding, 0);
-        memory.extend_from_slice(block);
-        let aligned = memory.get(padding..).unwrap_or_default();
+        let mut buffer = Vec::<u8>::with_capacity(2 * ALIGN);
+        let padding = buffer.as_ptr().align_offset(ALIGN).min(ALIGN);
+        buffer.resize(padding, 0);
+        buffer.extend_from_slice(block);
+        let aligned = buffer.get(padding..).unwrap_or_default();
         let write = |file: File| {
             file.write_all_at(aligned, offset)
                 .and_then(|()| file.sync_data())
@@ -324,7 +324,7 @@ impl Segments {
 
     /// The numbers of all segments that have a file, in order; other files are removed: they are
     /// what an interrupted preparation left.
-    pub(super) fn list(&self, mutable: bool) -> io::Result<Vec<u64>> {
+    pub(super) fn list(&self, writable: bool) -> io::Result<Vec<u64>> {
         let mut ids = Vec::new();
         for entry in rustix::fs::Dir::read_from(&self.directory)? {
             let entry = entry?;
@@ -332,7 +332,7 @@ impl Segments {
                 Ok("." | "..") | Err(_) => {}
                 Ok(name) => match parse_name(name) {
                     Some(id) => ids.push(id),
-                    None if mutable => {
+                    None if writable => {
                         // A directory is none of ours.
                         let removed = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
                         removed
@@ -421,7 +421,8 @@ impl Segments {
             len,
         };
         let segment = Segment::new(header, self.open_file(id, false)?);
-        let mut reader = Reader::of_tail(&segment, self.drive, self.open_direct(id, false)?)?;
+        let mut reader =
+            SegmentReader::uncached(&segment, self.drive, self.open_direct(id, false)?)?;
         header.nonce = match (contents, reader.first_batch()?) {
             (Contents::Nonce(nonce), _) => nonce,
             // A spare segment is empty, or holds stale batches from before it was recycled.
@@ -430,7 +431,7 @@ impl Segments {
             {
                 random_nonce()?
             }
-            (_, Some((at, batch))) if at == u64::from(FIRST_BATCH) => batch.nonce,
+            (_, Some((pos, batch))) if pos == u64::from(FIRST_BATCH_OFFSET) => batch.nonce,
             _ => return Ok(None),
         };
         self.repair_block(id, 0, &header.encode());
@@ -438,7 +439,13 @@ impl Segments {
     }
 
     /// Opens a segment that is only read, from what the manifest knows of it.
-    pub(super) fn open_sealed(&self, id: u64, live: u64, used: u64, last: u64) -> io::Result<()> {
+    pub(super) fn open_immutable(
+        &self,
+        id: u64,
+        live: u64,
+        used: u64,
+        last: u64,
+    ) -> io::Result<()> {
         let file = self.open_file(id, false)?;
         let len = file.metadata()?.len();
         let header = SegmentHeader {
@@ -450,26 +457,26 @@ impl Segments {
         let segment = Segment::new(header, file);
         segment.live.store(live, Ordering::Relaxed);
         segment.used.store(used, Ordering::Relaxed);
-        segment.last.store(last, Ordering::Relaxed);
-        segment.doubted.store(len < used, Ordering::Relaxed);
+        segment.last_batch.store(last, Ordering::Relaxed);
+        segment.suspect.store(len < used, Ordering::Relaxed);
         self.insert(Arc::new(segment));
         Ok(())
     }
 
     /// Takes a segment among those in use.
     pub(super) fn insert(&self, segment: Arc<Segment>) {
-        self.skip(segment.id);
+        self.reserve_id(segment.id);
         self.in_use.write().insert(segment.id, segment);
     }
 
     /// Makes sure that no new segment gets this number.
-    pub(super) fn skip(&self, id: u64) {
+    pub(super) fn reserve_id(&self, id: u64) {
         let mut spares = self.spares.lock();
         spares.next_id = spares.next_id.max(id + 1);
     }
 
     /// The segment of that number, if it is in use.
-    pub(super) fn find(&self, id: u64) -> Option<Arc<Segment>> {
+    pub(super) fn get(&self, id: u64) -> Option<Arc<Segment>> {
         self.in_use.read().get(&id).cloned()
     }
 
@@ -479,48 +486,54 @@ impl Segments {
     }
 
     /// Whether it is in use, and nothing is known against it.
-    pub(super) fn is_sound(&self, id: u64) -> bool {
+    pub(super) fn is_healthy(&self, id: u64) -> bool {
         let in_use = self.in_use.read();
         in_use
             .get(&id)
-            .is_some_and(|found| !found.doubted.load(Ordering::Relaxed))
+            .is_some_and(|found| !found.suspect.load(Ordering::Relaxed))
     }
 
     /// Takes a segment out of use. Whoever still reads from it holds it.
-    pub(super) fn take_out(&self, id: u64) -> Option<Arc<Segment>> {
+    pub(super) fn retire(&self, id: u64) -> Option<Arc<Segment>> {
         self.in_use.write().remove(&id)
     }
 
     /// How many segments are prepared.
-    pub(super) fn spares(&self) -> usize {
-        self.ready.load(Ordering::Relaxed)
+    pub(super) fn spare_count(&self) -> usize {
+        self.spare_count.load(Ordering::Relaxed)
     }
 
     fn add_spare(&self, spares: &mut Spares, segment: Arc<Segment>) {
         spares.ready.push_back(segment);
-        self.ready.store(spares.ready.len(), Ordering::Relaxed);
+        self.spare_count
+            .store(spares.ready.len(), Ordering::Relaxed);
     }
 
     /// How far a segment may be filled for that purpose while the log ends in it.
-    pub(super) fn limit(&self, segment: &Segment, purpose: Purpose) -> u64 {
-        match (purpose, self.spares()) {
-            (Purpose::Growth, spares) if spares < KEPT => 0,
-            (Purpose::Upkeep, 0) => segment.len - segment.len / COLLECTION_PART,
-            (Purpose::Collection, 0) => segment.len - segment.len / INTENT_PART,
+    pub(super) fn limit(&self, segment: &Segment, purpose: WritePurpose) -> u64 {
+        match (purpose, self.spare_count()) {
+            (WritePurpose::Data, spares) if spares < RESERVED_SPARES => 0,
+            (WritePurpose::Maintenance, 0) => segment.len - segment.len / GC_RESERVE_DIVISOR,
+            (WritePurpose::Gc, 0) => segment.len - segment.len / META_RESERVE_DIVISOR,
             _ => segment.len,
         }
     }
 
     /// The next segment to write to, now in use; `None` if there is none for that purpose.
-    pub(super) fn next(&self, purpose: Purpose) -> Option<Arc<Segment>> {
+    pub(super) fn activate_spare(&self, purpose: WritePurpose) -> Option<Arc<Segment>> {
         let segment = {
             let mut spares = self.spares.lock();
-            let kept = if purpose == Purpose::Growth { KEPT } else { 0 };
-            if spares.ready.len() <= kept {
+            let reserved = if purpose == WritePurpose::Data {
+                RESERVED_SPARES
+            } else {
+                0
+            };
+            if spares.ready.len() <= reserved {
                 return None;
             }
             let segment = spares.ready.pop_front()?;
-            self.ready.store(spares.ready.len(), Ordering::Relaxed);
+            self.spare_count
+                .store(spares.ready.len(), Ordering::Relaxed);
             segment
         };
         self.in_use.write().insert(segment.id, Arc::clone(&segment));
@@ -528,8 +541,8 @@ impl Segments {
     }
 
     /// Prepares a new segment, durably.
-    pub(super) fn prepare_new(&self) -> io::Result<()> {
-        let len = self.len_of(self.spares.lock().next_id);
+    pub(super) fn create_spare(&self) -> io::Result<()> {
+        let len = self.new_segment_len(self.spares.lock().next_id);
         let disk = rustix::fs::fstatvfs(&self.directory)?;
         // A try that fails may hold all that there is for a while, and a run's last byte with it.
         if disk.f_bavail.saturating_mul(disk.f_frsize) < len {
@@ -541,7 +554,7 @@ impl Segments {
         let file = rustix::fs::openat(&self.directory, name, flags, Mode::from_raw_mode(0o600))?;
         let result = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len)
             .map_err(io::Error::from)
-            .and_then(|()| self.prepare(file.into(), len, name));
+            .and_then(|()| self.install_spare(file.into(), len, name));
         if result.is_err() {
             // What is left is removed at the next start if it cannot be now.
             let _ = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
@@ -552,39 +565,46 @@ impl Segments {
     /// Writes a step of zeros to the segment that comes next if it was never written to; `false` if
     /// there is nothing to fill, or no hurry. What a disk gave space but no bytes is a hole, and
     /// the sync of a batch in a hole has to write the file's metadata too.
-    pub(super) fn fill_step(&self) -> io::Result<bool> {
-        let soon = self
+    pub(super) fn zero_fill_step(&self) -> io::Result<bool> {
+        let needed_soon = self
             .in_use
             .read()
             .values()
             .next_back()
-            .is_some_and(|active| active.used.load(Ordering::Relaxed) > active.len / FILL_AFTER);
+            .is_some_and(|active| {
+                active.used.load(Ordering::Relaxed) > active.len / ZERO_FILL_DIVISOR
+            });
         let next = self.spares.lock().ready.front().cloned();
-        let Some((segment, hole)) = next.filter(|_| soon).and_then(Segment::with_hole) else {
+        let Some((segment, hole)) = next.filter(|_| needed_soon).and_then(Segment::with_hole)
+        else {
             return Ok(false);
         };
-        let step =
-            usize::try_from(segment.len - hole).map_or(FILL_STEP, |left| left.min(FILL_STEP));
+        let step = usize::try_from(segment.len - hole)
+            .map_or(ZERO_FILL_STEP, |remaining| remaining.min(ZERO_FILL_STEP));
         let zeros = vec![0; step + ALIGN];
         let aligned = zeros.as_ptr().align_offset(ALIGN);
         let zeros = zeros.get(aligned..aligned + step).unwrap_or_default();
         // Else a quarter of the CPU went into copies of zeros that nobody reads.
         let direct = self.open_direct(segment.id, true)?;
         // A failed sync is told once for each open file, and the log must hear of it, too.
-        let own = self.open_file(segment.id, true)?;
+        let buffered = self.open_file(segment.id, true)?;
         let spares = self.spares.lock();
         // Once in use it holds batches.
         if spares.ready.iter().any(|ready| ready.id == segment.id) {
-            match direct.as_ref().unwrap_or(&own).write_all_at(zeros, hole) {
+            match direct
+                .as_ref()
+                .unwrap_or(&buffered)
+                .write_all_at(zeros, hole)
+            {
                 // Opened directly but refused at the first write: its blocks are larger.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                    own.write_all_at(zeros, hole)?;
+                    buffered.write_all_at(zeros, hole)?;
                 }
                 written => written?,
             }
         }
         drop(spares);
-        own.sync_data()?;
+        buffered.sync_data()?;
         Ok(true)
     }
 
@@ -595,7 +615,7 @@ impl Segments {
         let file = self.open_file(id, true)?;
         rustix::fs::renameat(&self.directory, &old, &self.directory, name)?;
         rustix::fs::fsync(&self.directory)?;
-        self.prepare(file, len, name)
+        self.install_spare(file, len, name)
     }
 
     /// Gives a segment's space back to the disk.
@@ -607,7 +627,7 @@ impl Segments {
         )?)
     }
 
-    fn prepare(&self, file: File, len: u64, name: &str) -> io::Result<()> {
+    fn install_spare(&self, file: File, len: u64, name: &str) -> io::Result<()> {
         let nonce = random_nonce()?;
         let mut spares = self.spares.lock();
         let header = SegmentHeader {
@@ -627,27 +647,27 @@ impl Segments {
 
     /// Takes a segment that holds no batch among the prepared ones. They must come in order.
     pub(super) fn adopt_spare(&self, segment: Arc<Segment>) {
-        self.skip(segment.id);
+        self.reserve_id(segment.id);
         self.add_spare(&mut self.spares.lock(), segment);
     }
 
     /// The length of a new segment. The first is in use before it can be filled, so it is short.
-    fn len_of(&self, id: u64) -> u64 {
+    fn new_segment_len(&self, id: u64) -> u64 {
         if id == 1 {
-            SEGMENT_LEN_MIN.min(self.len)
+            MIN_SEGMENT_LEN.min(self.len)
         } else {
             self.len
         }
     }
 
     /// How many bytes may still be written for that purpose, from above.
-    pub(super) fn left(&self, purpose: Purpose) -> u64 {
+    pub(super) fn available_bytes(&self, purpose: WritePurpose) -> u64 {
         let newest = self.in_use.read().values().next_back().cloned();
-        let left = newest.map_or(0, |newest| {
+        let remaining = newest.map_or(0, |newest| {
             let used = newest.used.load(Ordering::Relaxed);
             self.limit(&newest, purpose).saturating_sub(used)
         });
-        left + self.spares() as u64 * self.len
+        remaining + self.spare_count() as u64 * self.len
     }
 
     /// The length that new segments get, but for the first.
@@ -661,7 +681,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_read_back_and_any_flipped_byte_is_seen() {
+    fn header_round_trips_and_detects_any_corrupt_byte() {
         let header = SegmentHeader {
             drive: DriveId::from_bytes([1; 16]),
             id: 5,
@@ -670,10 +690,10 @@ mod tests {
         };
         let bytes = header.encode();
         assert_eq!(SegmentHeader::decode(&bytes), Some(header));
-        for at in 0..bytes.len() {
+        for pos in 0..bytes.len() {
             let mut bad = bytes.clone();
-            bad[at] ^= 2;
-            assert_eq!(SegmentHeader::decode(&bad), None, "byte {at}");
+            bad[pos] ^= 2;
+            assert_eq!(SegmentHeader::decode(&bad), None, "byte {pos}");
         }
     }
 
@@ -692,27 +712,23 @@ mod tests {
     }
 
     #[test]
-    fn the_next_segment_is_filled_once_it_is_wanted_soon() {
-        let scratch = crate::files::Scratch::new();
-        let segments = Segments::open(
-            scratch.path(),
-            DriveId::from_bytes([1; 16]),
-            &Limits::default(),
-        )
-        .unwrap();
+    fn zero_fills_next_spare_when_needed_soon() {
+        let dir = crate::files::TempDir::new();
+        let segments =
+            Segments::open(dir.path(), DriveId::from_bytes([1; 16]), &Limits::default()).unwrap();
         for _ in 0..4 {
-            segments.prepare_new().unwrap();
+            segments.create_spare().unwrap();
         }
-        let active = segments.next(Purpose::Growth).unwrap();
+        let active = segments.activate_spare(WritePurpose::Data).unwrap();
         let next = || segments.spares.lock().ready.front().cloned().unwrap();
         if next().with_hole().is_none() {
             // A file system whose files have no holes.
             return;
         }
-        assert!(!segments.fill_step().unwrap(), "no hurry");
+        assert!(!segments.zero_fill_step().unwrap(), "no hurry");
         active.used.store(active.len / 2, Ordering::Relaxed);
-        while segments.fill_step().unwrap() {}
-        let filled = segments.next(Purpose::Growth).unwrap();
+        while segments.zero_fill_step().unwrap() {}
+        let filled = segments.activate_spare(WritePurpose::Data).unwrap();
         assert!(Arc::clone(&filled).with_hole().is_none());
         let mut header = vec![0; ALIGN];
         filled.file.read_exact_at(&mut header, 0).unwrap();

@@ -6,36 +6,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex, RwLock};
-use types::{DataId, DriveId, Epoch, Order, Slot};
+use types::{DataId, DriveId, Epoch, SequenceNumber, Slot};
 
-use super::batch::PEERS;
-use super::head::{Location, Value, decode_head};
+use super::batch::MAX_PEERS;
 use super::health::Health;
-use super::held::Held;
+use super::index_value::{IndexValue, LogLocation, decode_header};
 use super::keys;
-use super::log::Position;
+use super::log::LogPosition;
+use super::log_record::{DecryptedRecord, EncryptedRecord};
 use super::manifest::SegmentState;
+use super::pins::FilePins;
 use super::queue::Queue;
-use super::row::{RowEntry, SealedRow};
-use super::segment::{SPARES, Segment, Segments};
-use super::settled::Settled;
+use super::segment::{Segment, Segments, TARGET_SPARES};
 use super::stats::Counters;
 use super::tree::Tree;
 use super::verifier::recover_record;
-use crate::contract::{Error, Settles};
+use super::watermarks::Watermarks;
+use crate::api::{Error, WatermarkUpdate};
+use crate::cached_read::read_cached;
+use crate::encryption::{DriveKeys, SivKey};
 use crate::failpoint::Failpoints;
-use crate::fault::{from_io, from_io_read};
-use crate::files::{Root, ShardFiles, Space};
-use crate::index::{Access, RunSeal};
-use crate::now::read_now;
-use crate::sealing::{Key, Keys};
+use crate::files::{DiskSpace, DriveRoot, ShardFiles};
+use crate::index::{ReadMode, RunKeys};
+use crate::os_error::{from_io, from_io_read};
 
 /// Everything about an open drive that more than one thread needs.
 pub(super) struct Shared {
     /// Who it is.
     pub(super) drive: DriveId,
     /// Its root directory.
-    pub(super) root: Root,
+    pub(super) root: DriveRoot,
     /// Its shard files.
     pub(super) shards: Arc<ShardFiles>,
     /// Its log's files.
@@ -43,21 +43,21 @@ pub(super) struct Shared {
     /// Its index. Replaced as a whole when a table or run comes or goes.
     pub(super) tree: RwLock<Arc<Tree>>,
     /// Keys of its runs.
-    pub(super) seal: RunSeal,
+    pub(super) run_keys: RunKeys,
     /// Keys of its log.
     pub(super) log_keys: LogKeys,
     /// The durable fences, by slot.
     pub(super) fences: Vec<AtomicU64>,
     /// What is settled, as far as this drive was told.
-    pub(super) settled: RwLock<Settled>,
+    pub(super) watermarks: RwLock<Watermarks>,
     /// What of it is not yet in a batch.
-    pub(super) told: Mutex<Settles>,
+    pub(super) unsynced_watermarks: Mutex<WatermarkUpdate>,
     /// What waits for the committer.
     pub(super) queue: Queue,
     /// Whether it is fit.
     pub(super) health: Health,
     /// What the keeper is to do.
-    pub(super) chores: Chores,
+    pub(super) tasks: BackgroundTasks,
     /// Counters.
     pub(super) counters: Counters,
     /// Where tests may kill the process.
@@ -65,115 +65,115 @@ pub(super) struct Shared {
     /// The number of the last durable batch.
     pub(super) position: AtomicU64,
     /// What other drives reached on this seat: batches are numbered on behind it.
-    pub(super) reached: AtomicU64,
+    pub(super) predecessor_position: AtomicU64,
     /// The peers' positions that durable batches name.
-    pub(super) peers: Mutex<[u64; PEERS]>,
+    pub(super) peers: Mutex<[u64; MAX_PEERS]>,
     /// Files that no row lists any more, until they are removed.
-    pub(super) doomed: Mutex<BTreeSet<(DataId, u32)>>,
+    pub(super) obsolete_files: Mutex<BTreeSet<(DataId, u32)>>,
     /// Files that are being read.
-    pub(super) held: Held,
+    pub(super) pins: FilePins,
     /// For the first row that is seen to lie in no segment.
-    pub(super) found_bare: parking_lot::Once,
+    pub(super) log_loss_reported: parking_lot::Once,
     /// Locked while files have their names that no row in the index lists yet.
-    pub(super) batch: Mutex<()>,
+    pub(super) batch_lock: Mutex<()>,
 }
 
 /// The keys of what has a name in the log.
 #[derive(Clone)]
 pub(super) struct LogKeys {
     /// Of rows.
-    pub(super) rows: Key,
+    pub(super) records: SivKey,
     /// Of the index keys of those that are dropped.
-    pub(super) drops: Key,
+    pub(super) drops: SivKey,
     /// Of values of the small store.
-    pub(super) values: Key,
+    pub(super) values: SivKey,
 }
 
 impl LogKeys {
     /// Those of one drive.
-    pub(super) fn new(keys: &Keys) -> Self {
+    pub(super) fn new(keys: &DriveKeys) -> Self {
         Self {
-            rows: keys.of("sarsen drive log row v1"),
-            drops: keys.of("sarsen drive log drop v2"),
-            values: keys.of("sarsen drive log value v2"),
+            records: keys.derive("sarsen drive log row v1"),
+            drops: keys.derive("sarsen drive log drop v2"),
+            values: keys.derive("sarsen drive log value v2"),
         }
     }
 }
 
 /// A table that no entry goes to any more, and what was true when it ended.
-pub(super) struct Frozen {
+pub(super) struct FlushTask {
     /// Where the log goes on behind its entries.
-    pub(super) end: Position,
+    pub(super) end: LogPosition,
     /// The segments at that moment.
     pub(super) segments: Vec<SegmentState>,
     /// The highest order of each slot so far.
-    pub(super) highest: Vec<(Slot, Order)>,
+    pub(super) max_seq: Vec<(Slot, SequenceNumber)>,
 }
 
 /// Work for the keeper's threads.
 #[derive(Default)]
-pub(super) struct Chores {
-    state: Mutex<ChoreState>,
+pub(super) struct BackgroundTasks {
+    state: Mutex<TaskState>,
     changed: Condvar,
 }
 
 /// What there is to do.
 #[derive(Default)]
-pub(super) struct ChoreState {
+pub(super) struct TaskState {
     /// Tables to flush, oldest first; as many as the tree's frozen ones.
-    pub(super) frozen: VecDeque<Frozen>,
+    pub(super) frozen: VecDeque<FlushTask>,
     /// The last try to flush one, or to write the manifest, failed.
-    pub(super) stuck: bool,
+    pub(super) flush_failed: bool,
     /// The tidier is at what it was asked for.
-    pub(super) at_work: bool,
+    pub(super) compacting: bool,
     /// Files to remove.
-    pub(super) doomed: Vec<(DataId, u32)>,
+    pub(super) obsolete_files: Vec<(DataId, u32)>,
     /// The committer took a spare segment, or freed much.
     pub(super) segments_changed: bool,
     /// A manifest is to be written, whether or not there is something to flush.
     pub(super) manifest_due: bool,
     /// There may be runs to merge, or segments to collect.
-    pub(super) tidy: bool,
+    pub(super) compaction_due: bool,
     /// Something was told that no batch holds yet.
-    pub(super) told: bool,
+    pub(super) watermarks_pending: bool,
     /// Entries went to the active table since it was last looked at.
-    pub(super) active: bool,
+    pub(super) memtable_dirty: bool,
     /// The log's tail is damaged, and the next start would still begin before the damage.
     pub(super) damaged: bool,
     /// The drive counts as hung.
     pub(super) hung: bool,
     /// Something could not be read: perhaps nothing else can be either.
-    pub(super) doubted: bool,
+    pub(super) probe_due: bool,
     /// A full verification was requested.
     pub(super) verify: bool,
     /// The drive closes.
     pub(super) stop: bool,
 }
 
-impl Chores {
+impl BackgroundTasks {
     /// Changes what there is to do and wakes whoever does it.
-    pub(super) fn add(&self, change: impl FnOnce(&mut ChoreState)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut TaskState)) {
         change(&mut self.state.lock());
         self.changed.notify_all();
     }
 
     /// Notes that the active table holds something.
-    pub(super) fn begin_activity(&self) {
+    pub(super) fn mark_memtable_dirty(&self) {
         let mut state = self.state.lock();
-        if !std::mem::replace(&mut state.active, true) {
+        if !std::mem::replace(&mut state.memtable_dirty, true) {
             self.changed.notify_all();
         }
     }
 
     /// Looks at it.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&mut ChoreState) -> T) -> T {
-        look(&mut self.state.lock())
+    pub(super) fn with_state<T>(&self, f: impl FnOnce(&mut TaskState) -> T) -> T {
+        f(&mut self.state.lock())
     }
 
     /// Notes that something was told; it need not be written at once.
-    pub(super) fn tell(&self) {
+    pub(super) fn mark_watermarks_pending(&self) {
         let mut state = self.state.lock();
-        if !std::mem::replace(&mut state.told, true) {
+        if !std::mem::replace(&mut state.watermarks_pending, true) {
             self.changed.notify_all();
         }
     }
@@ -181,16 +181,16 @@ impl Chores {
     /// Waits until `due` holds, or for `at_most`; with no bound if that is `None`.
     pub(super) fn wait(
         &self,
-        at_most: Option<std::time::Duration>,
-        due: impl Fn(&ChoreState) -> bool,
+        timeout: Option<std::time::Duration>,
+        condition: impl Fn(&TaskState) -> bool,
     ) {
         let mut state = self.state.lock();
-        let until = at_most.map(|at_most| std::time::Instant::now() + at_most);
-        while !due(&state) {
-            match until {
+        let deadline = timeout.map(|timeout| std::time::Instant::now() + timeout);
+        while !condition(&state) {
+            match deadline {
                 None => self.changed.wait(&mut state),
-                Some(until) => {
-                    if self.changed.wait_until(&mut state, until).timed_out() {
+                Some(deadline) => {
+                    if self.changed.wait_until(&mut state, deadline).timed_out() {
                         return;
                     }
                 }
@@ -200,23 +200,30 @@ impl Chores {
 }
 
 /// A row that was read from the log.
-pub(super) struct RowBytes {
+pub(super) struct RawRecord {
     bytes: Vec<u8>,
-    at: Location,
+    location: LogLocation,
 }
 
-pub(super) const FOREIGN_ROW: Error =
+pub(super) const RECORD_MISMATCH: Error =
     Error::Corrupt("row in the log is not the one that the index names");
 
-impl RowBytes {
+impl RawRecord {
     /// The row; its hash is checked, and that it is the one of this value of the index.
-    pub(super) fn row(&self, keys: &LogKeys, value: &Value) -> Result<RowEntry, Error> {
-        let sealed = SealedRow::decode(&self.bytes).filter(|row| row.row_len == self.at.row_len);
-        let row = sealed.and_then(|row| row.verify(&keys.rows));
-        let row = row.ok_or(Error::Corrupt("row has a wrong hash"))?;
-        match decode_head(row.head(), row.born(), row.order()) == Some((value.head, value.slot)) {
-            true => Ok(row),
-            false => Err(FOREIGN_ROW),
+    pub(super) fn decrypt(
+        &self,
+        keys: &LogKeys,
+        value: &IndexValue,
+    ) -> Result<DecryptedRecord, Error> {
+        let encrypted = EncryptedRecord::decode(&self.bytes)
+            .filter(|record| record.record_len == self.location.record_len);
+        let record = encrypted.and_then(|record| record.decrypt(&keys.records));
+        let record = record.ok_or(Error::Corrupt("row has a wrong hash"))?;
+        match decode_header(record.header(), record.created_seq(), record.seq())
+            == Some((value.header, value.slot))
+        {
+            true => Ok(record),
+            false => Err(RECORD_MISMATCH),
         }
     }
 
@@ -227,23 +234,23 @@ impl RowBytes {
 
     /// The bytes behind the row's part, given away.
     pub(super) fn into_frame(self) -> bytes::Bytes {
-        let row_len = usize::try_from(self.at.row_len).unwrap_or(usize::MAX);
+        let record_len = usize::try_from(self.location.record_len).unwrap_or(usize::MAX);
         let bytes = bytes::Bytes::from(self.bytes);
-        if row_len >= bytes.len() {
+        if record_len >= bytes.len() {
             bytes::Bytes::new()
         } else {
-            bytes.slice(row_len..)
+            bytes.slice(record_len..)
         }
     }
 }
 
 /// Which part of a row's entry is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum ReadExtent {
     /// All but the frame.
-    Row,
+    RecordOnly,
     /// The frame too.
-    Whole,
+    WithFrame,
 }
 
 impl Shared {
@@ -255,23 +262,25 @@ impl Shared {
     /// Wakes the compactor if a run has to be rewritten to have two intact copies.
     pub(super) fn schedule_run_repairs(&self) {
         if self.is_standalone() && self.tree().runs.iter().any(|run| run.needs_second_copy()) {
-            self.chores.add(|chores| chores.tidy = true);
+            self.tasks.update(|tasks| tasks.compaction_due = true);
         }
     }
 
     /// Whether the disk is full and has fewer prepared segments than there are to be. After each
     /// switch one is missing for a moment, and nothing is amiss.
-    pub(super) fn is_short(&self) -> bool {
-        self.segments.spares() < SPARES && self.health.is_full()
+    pub(super) fn is_low_on_space(&self) -> bool {
+        self.segments.spare_count() < TARGET_SPARES && self.health.is_full()
     }
 
     /// Finds out how much room the disk has, and notes it. May wait for the disk.
-    pub(super) fn measure(&self) -> Result<Space, Error> {
+    pub(super) fn measure_space(&self) -> Result<DiskSpace, Error> {
         let space = self.root.space()?;
-        let noted = &self.counters;
-        noted.disk_total.store(space.capacity(), Ordering::Relaxed);
-        noted.disk_free.store(space.free, Ordering::Relaxed);
-        noted
+        let counters = &self.counters;
+        counters
+            .disk_total
+            .store(space.capacity(), Ordering::Relaxed);
+        counters.disk_free.store(space.free, Ordering::Relaxed);
+        counters
             .inodes_free
             .store(space.inodes_free, Ordering::Relaxed);
         Ok(space)
@@ -290,58 +299,76 @@ impl Shared {
 
     /// Reads a row's bytes. [`Error::Missing`] if its segment is not in use: the row was moved or
     /// dropped since its value was read, or the segment is lost.
-    pub(super) fn read_log(&self, at: Location, part: Part) -> Result<RowBytes, Error> {
-        let (segment, mut bytes) = self.room_for(at, part)?;
-        let read = segment.file.read_exact_at(&mut bytes, u64::from(at.offset));
+    pub(super) fn read_log(
+        &self,
+        location: LogLocation,
+        extent: ReadExtent,
+    ) -> Result<RawRecord, Error> {
+        let (segment, mut bytes) = self.prepare_log_read(location, extent)?;
+        let read = segment
+            .file
+            .read_exact_at(&mut bytes, u64::from(location.offset));
         let is_intact = |bytes: &[u8]| {
-            SealedRow::decode(bytes).is_some_and(|row| row.verify(&self.log_keys.rows).is_some())
+            EncryptedRecord::decode(bytes)
+                .is_some_and(|record| record.decrypt(&self.log_keys.records).is_some())
         };
         if self.is_standalone()
             && (read.is_err() || !is_intact(&bytes))
-            && let Some(bytes) = recover_record(self, &segment, at, bytes.len())
+            && let Some(bytes) = recover_record(self, &segment, location, bytes.len())
         {
-            return Ok(RowBytes { bytes, at });
+            return Ok(RawRecord { bytes, location });
         }
         read.map_err(|error| from_io_read(&error))?;
-        Ok(RowBytes { bytes, at })
+        Ok(RawRecord { bytes, location })
     }
 
     /// As [`Shared::read_log`], if that takes no disk; else `None`.
-    pub(super) fn read_log_now(&self, at: Location, part: Part) -> Result<Option<RowBytes>, Error> {
-        let (segment, mut bytes) = self.room_for(at, part)?;
-        let read = read_now(&segment.file, &mut bytes, u64::from(at.offset));
-        Ok(read.map(|()| RowBytes { bytes, at }))
+    pub(super) fn read_log_cached(
+        &self,
+        location: LogLocation,
+        extent: ReadExtent,
+    ) -> Result<Option<RawRecord>, Error> {
+        let (segment, mut bytes) = self.prepare_log_read(location, extent)?;
+        let read = read_cached(&segment.file, &mut bytes, u64::from(location.offset));
+        Ok(read.map(|()| RawRecord { bytes, location }))
     }
 
-    fn room_for(&self, at: Location, part: Part) -> Result<(Arc<Segment>, Vec<u8>), Error> {
-        let segment = self.segments.find(at.segment).ok_or(Error::Missing)?;
-        let len = match part {
-            Part::Row => u64::from(at.row_len),
-            Part::Whole => at.bytes(),
+    fn prepare_log_read(
+        &self,
+        location: LogLocation,
+        extent: ReadExtent,
+    ) -> Result<(Arc<Segment>, Vec<u8>), Error> {
+        let segment = self.segments.get(location.segment).ok_or(Error::Missing)?;
+        let len = match extent {
+            ReadExtent::RecordOnly => u64::from(location.record_len),
+            ReadExtent::WithFrame => location.bytes(),
         };
-        if u64::from(at.offset) + len > segment.len {
+        if u64::from(location.offset) + len > segment.len {
             return Err(Error::Corrupt("index entry leads out of the log"));
         }
         Ok((segment, vec![0; usize::try_from(len).unwrap_or(usize::MAX)]))
     }
 
     /// See [`LocalDrive::look`](super::LocalDrive::look).
-    pub(super) fn look(&self) -> Result<(), Error> {
-        let found = self.root.still_itself().and_then(|()| self.has_files());
-        if let Err(Error::Offline(why)) = &found {
-            self.health.kill(why);
+    pub(super) fn check_files(&self) -> Result<(), Error> {
+        let result = self
+            .root
+            .check_attached()
+            .and_then(|()| self.check_linked());
+        if let Err(Error::Offline(reason)) = &result {
+            self.health.mark_failed(reason);
         }
-        let _ = self.measure();
-        found?;
+        let _ = self.measure_space();
+        result?;
         self.schedule_run_repairs();
         match self.health.is_read_only() {
             true => Ok(()),
-            false => self.shards.keep_directories(&self.root),
+            false => self.shards.ensure_directories(&self.root),
         }
     }
 
     /// A segment or a run without a name reads well until the next start.
-    fn has_files(&self) -> Result<(), Error> {
+    fn check_linked(&self) -> Result<(), Error> {
         for run in &self.tree().runs {
             // One that was merged leaves the tree before its file goes.
             if !run.is_linked()? && self.tree().runs.iter().any(|it| Arc::ptr_eq(it, run)) {
@@ -358,9 +385,9 @@ impl Shared {
     }
 
     /// The generation of a shard file that counts.
-    pub(super) fn generation(&self, data: DataId, access: Access) -> Result<u32, Error> {
+    pub(super) fn generation(&self, data: DataId, mode: ReadMode) -> Result<u32, Error> {
         let key = keys::file_key(data);
-        let found = self.tree().find(&self.seal, &key, access)?;
+        let found = self.tree().get(&self.run_keys, &key, mode)?;
         match found {
             None => Ok(0),
             Some(value) => {

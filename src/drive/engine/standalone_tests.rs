@@ -8,27 +8,20 @@ use std::time::{Duration, Instant};
 use types::Geometry;
 
 use super::batch::ALIGN;
-use super::tests::{formatted, identity, put, register, runtime, sequences};
+use super::tests::{formatted_dir, identity, put, runtime, sequences, test_key};
 use super::{DamagePolicy, LocalDrive, Options, verifier};
-use crate::contract::{Drive, Error, Status};
-use crate::files::{Note, Scratch, format};
-use crate::sealing::tests::secret;
+use crate::api::{Drive, Error, Status};
+use crate::encryption::tests::secret;
+use crate::files::{BootstrapFile, TempDir, format};
 
 const SEGMENT: &str = "index/log/0000000000000001.log";
 /// Inline sizes that give batches of one, three and two blocks.
 const SIZES: [usize; 3] = [10, 9_000, 5_000];
 
-fn standalone() -> Scratch {
-    let (scratch, geometry) = (Scratch::new(), Geometry::new(1, 0).unwrap());
-    format(
-        scratch.path(),
-        &identity(),
-        geometry,
-        &secret(),
-        Some(b"share"),
-    )
-    .unwrap();
-    scratch
+fn standalone() -> TempDir {
+    let (dir, geometry) = (TempDir::new(), Geometry::new(1, 0).unwrap());
+    format(dir.path(), &identity(), geometry, &secret(), Some(b"share")).unwrap();
+    dir
 }
 
 fn open_with(path: &Path, on_damage: DamagePolicy) -> Result<LocalDrive, Error> {
@@ -36,7 +29,7 @@ fn open_with(path: &Path, on_damage: DamagePolicy) -> Result<LocalDrive, Error> 
         on_damage,
         ..Options::new(secret())
     };
-    options.limits.segment_len_max = 1 << 20;
+    options.limits.max_segment_len = 1 << 20;
     LocalDrive::open(path, &identity(), &options)
 }
 
@@ -88,14 +81,14 @@ fn wait_until(condition: impl Fn() -> bool) {
 fn replay_survives_the_loss_of_any_log_block() {
     let spare = ("index/log/0000000000000002.log", 0);
     for (file, block) in (0..10).map(|block| (SEGMENT, block)).chain([spare]) {
-        let scratch = standalone();
-        fill(scratch.path()).abandon();
-        zero_block(&scratch.path().join(file), block);
-        let drive = open(scratch.path());
+        let dir = standalone();
+        fill(dir.path()).abandon();
+        zero_block(&dir.path().join(file), block);
+        let drive = open(dir.path());
         assert_complete(&drive);
         runtime().block_on(put(&drive, "later", 4, 10));
         drive.abandon();
-        let drive = open(scratch.path());
+        let drive = open(dir.path());
         assert_complete(&drive);
         assert_eq!(runtime().block_on(sequences(&drive, "later")), [4]);
     }
@@ -103,38 +96,39 @@ fn replay_survives_the_loss_of_any_log_block() {
 
 #[test]
 fn verification_restores_the_log_byte_for_byte() {
-    let scratch = standalone();
-    let (drive, path) = (fill(scratch.path()), scratch.path().join(SEGMENT));
+    let dir = standalone();
+    let (drive, path) = (fill(dir.path()), dir.path().join(SEGMENT));
     let original = fs::read(&path).unwrap();
     let file = File::options().write(true).open(&path).unwrap();
     let header_bytes = (3 * ALIGN..3 * ALIGN + 256).step_by(4);
-    for at in (0..9 * ALIGN).step_by(1_021).chain(header_bytes) {
-        file.write_all_at(&[original[at] ^ 16], at as u64).unwrap();
-        assert!(verifier::verify(&drive.keeper, usize::MAX).is_continue());
-        assert!(fs::read(&path).unwrap() == original, "byte {at}");
+    for pos in (0..9 * ALIGN).step_by(1_021).chain(header_bytes) {
+        file.write_all_at(&[original[pos] ^ 16], pos as u64)
+            .unwrap();
+        assert!(verifier::verify(&drive.checkpointer, usize::MAX).is_continue());
+        assert!(fs::read(&path).unwrap() == original, "byte {pos}");
     }
 }
 
 #[test]
 fn reads_reconstruct_damaged_and_unreadable_records() {
-    let scratch = standalone();
-    let drive = fill(scratch.path());
+    let dir = standalone();
+    let drive = fill(dir.path());
     for block in [1, 3, 7] {
-        zero_block(&scratch.path().join(SEGMENT), block);
+        zero_block(&dir.path().join(SEGMENT), block);
         assert_complete(&drive);
     }
-    drive.lose_log();
+    drive.make_log_unreadable();
     assert_complete(&drive);
 }
 
 #[test]
 fn torn_last_batch_is_not_damage() {
-    let scratch = standalone();
-    fill(scratch.path()).abandon();
+    let dir = standalone();
+    fill(dir.path()).abandon();
     for block in [8, 9] {
-        zero_block(&scratch.path().join(SEGMENT), block);
+        zero_block(&dir.path().join(SEGMENT), block);
     }
-    let drive = open(scratch.path());
+    let drive = open(dir.path());
     assert_eq!(drive.status(), Status::Online);
     assert_eq!(runtime().block_on(sequences(&drive, "2")), [2]);
 }
@@ -142,20 +136,23 @@ fn torn_last_batch_is_not_damage() {
 #[test]
 fn drive_without_redundancy_gains_it_when_opened() {
     // A member of a larger set has the files that earlier builds wrote on a standalone drive.
-    let (scratch, donor) = (formatted(), standalone());
-    let path = scratch.path();
+    let (dir, donor) = (formatted_dir(), standalone());
+    let path = dir.path();
     fill(path).close();
-    Note::Share.write(path, b"share").unwrap();
+    BootstrapFile::SecretShare.write(path, b"share").unwrap();
     fs::copy(donor.path().join("sarsen.json"), path.join("sarsen.json")).unwrap();
     let old = run_files(path).remove(0);
     let drive = open(path);
     wait_until(|| !old.exists());
     drive.abandon();
-    for (extension, note) in [("run", "sarsen.share"), ("copy", "sarsen.share.copy")] {
+    for (extension, share_file) in [("run", "sarsen.share"), ("copy", "sarsen.share.copy")] {
         let run = run_files(path)[0].with_extension(extension);
         zero_block(&run, 0);
-        zero_block(&path.join(note), 0);
-        assert_eq!(Note::Share.read(path).unwrap().unwrap(), b"share");
+        zero_block(&path.join(share_file), 0);
+        assert_eq!(
+            BootstrapFile::SecretShare.read(path).unwrap().unwrap(),
+            b"share"
+        );
         let drive = open(path);
         assert_complete(&drive);
         wait_until(|| drive.stats().repairs == 2);
@@ -168,8 +165,8 @@ fn drive_without_redundancy_gains_it_when_opened() {
 
 #[test]
 fn damage_to_both_copies_is_listed_and_discarded_only_on_request() {
-    let scratch = standalone();
-    let path = scratch.path();
+    let dir = standalone();
+    let path = dir.path();
     fill(path).close();
     let runs = run_files(path);
     runs.iter().for_each(|run| zero_block(run, 0));
@@ -179,11 +176,11 @@ fn damage_to_both_copies_is_listed_and_discarded_only_on_request() {
         .assess_loss();
     assert_eq!(
         loss.unwrap().unwrap().objects,
-        ["1", "2", "3"].map(|key| (*register(key)).clone())
+        ["1", "2", "3"].map(|key| (*test_key(key)).clone())
     );
     assert_eq!(run_files(path), runs);
     assert_eq!(
         open_with(path, DamagePolicy::Discard).unwrap().status(),
-        Status::Joining
+        Status::Rebuilding
     );
 }

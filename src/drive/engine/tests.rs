@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use types::{
-    BucketId, DataId, DeploymentId, DriveId, Epoch, Etag, Geometry, Head, Kind, ObjectKey, Order,
-    Placed, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
+    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 use super::{LocalDrive, Options};
-use crate::contract::{
-    Commit, Committed, Discard, Drive, Error, Fence, Identity, MetaWrite, Row, RowAnswer,
-    RowsRequest, Scan, SettleMark, Settles, Status, Want,
+use crate::api::{
+    Commit, CommitWatermark, Committed, Discard, Drive, DriveRecord, Error, Fence, Identity,
+    MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector, WatermarkUpdate,
 };
-use crate::files::{Scratch, format};
-use crate::register::Register;
-use crate::sealing::tests::secret;
-use crate::suite::{Subject, conformance};
+use crate::encryption::tests::secret;
+use crate::files::{TempDir, format};
+use crate::record_key::RecordKey;
+use crate::suite::{DriveFactory, run_conformance_suite};
 
 pub(super) const SLOT: u16 = 3;
 
@@ -29,19 +29,19 @@ pub(super) fn identity() -> Identity {
         drive: DriveId::from_bytes([2; 16]),
         pool: 0,
         set: 0,
-        place: 0,
+        drive_index: 0,
     }
 }
 
 /// A directory with a drive in it.
-pub(super) fn formatted() -> Scratch {
-    let scratch = Scratch::new();
+pub(super) fn formatted_dir() -> TempDir {
+    let dir = TempDir::new();
     let geometry = Geometry::new(2, 2).unwrap();
-    format(scratch.path(), &identity(), geometry, &secret(), None).unwrap();
-    scratch
+    format(dir.path(), &identity(), geometry, &secret(), None).unwrap();
+    dir
 }
 
-pub(super) fn opened(path: &Path) -> LocalDrive {
+pub(super) fn open_drive(path: &Path) -> LocalDrive {
     LocalDrive::open(path, &identity(), &Options::new(secret())).unwrap()
 }
 
@@ -52,23 +52,23 @@ pub(super) fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-pub(super) fn at(sequence: u64) -> Order {
-    Order::new(Epoch::new(1, 5), sequence)
+pub(super) fn seq_at(sequence: u64) -> SequenceNumber {
+    SequenceNumber::new(Epoch::new(1, 5), sequence)
 }
 
-pub(super) fn register(key: &str) -> Arc<Register> {
+pub(super) fn test_key(key: &str) -> Arc<RecordKey> {
     let key = ObjectKey::parse(key).unwrap();
-    Arc::new(Register::object(BucketId::from_u64(7), &key))
+    Arc::new(RecordKey::object(BucketId::from_u64(7), &key))
 }
 
 /// The null version of that sequence, with a frame of that length.
 pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
-    let head = Head {
-        kind: Kind::Object,
+    let header = RecordHeader {
+        kind: RecordKind::Object,
         version: VersionId::Null,
-        born: at(sequence),
-        order: at(sequence),
-        prev: Order::ZERO,
+        created_seq: seq_at(sequence),
+        seq: seq_at(sequence),
+        prev: SequenceNumber::ZERO,
         size: len as u64,
         modified: Timestamp::from_millis(sequence),
         etag: Etag::Md5([7; 16]),
@@ -76,20 +76,20 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
         rotation: 0,
         write_set: types::WriteSet::Any,
         class: StorageClass::Standard,
-        placed: Placed::Inline,
-        data: DataId::from_bytes(at(sequence).to_bytes()),
+        location: DataLocation::Inline,
+        data_id: DataId::from_bytes(seq_at(sequence).to_bytes()),
     };
-    let tail = Bytes::from(format!("tail of {sequence}"));
+    let metadata = Bytes::from(format!("tail of {sequence}"));
     Commit {
         fence: Fence {
             slot: Slot::new(SLOT),
             epoch: Epoch::new(1, 5),
         },
-        register: register(key),
-        row: Arc::new(Row {
-            head,
+        record_key: test_key(key),
+        record: Arc::new(Record {
+            header,
             files: Arc::new([]),
-            tail,
+            metadata,
         }),
         inline: Some(Bytes::from(vec![sequence as u8; len])),
     }
@@ -99,63 +99,63 @@ pub(super) async fn put(drive: &LocalDrive, key: &str, sequence: u64, len: usize
     drive.commit(commit(key, sequence, len)).await.unwrap()
 }
 
-pub(super) async fn try_rows(drive: &LocalDrive, key: &str) -> Result<Vec<RowAnswer>, Error> {
-    want(drive, key, Want::All).await
+pub(super) async fn try_records(drive: &LocalDrive, key: &str) -> Result<Vec<DriveRecord>, Error> {
+    read_selected(drive, key, VersionSelector::All).await
 }
 
-pub(super) async fn want(
+pub(super) async fn read_selected(
     drive: &LocalDrive,
     key: &str,
-    want: Want,
-) -> Result<Vec<RowAnswer>, Error> {
-    let (register, slot) = (register(key), Slot::new(SLOT));
+    selector: VersionSelector,
+) -> Result<Vec<DriveRecord>, Error> {
+    let (record_key, slot) = (test_key(key), Slot::new(SLOT));
     drive
-        .rows(RowsRequest {
-            raise: None,
+        .read_records(RecordsRequest {
+            raise_fence: None,
             slot,
-            register,
-            want,
+            record_key,
+            selector,
         })
         .await
 }
 
 /// The sequences of a key's rows; each is checked to be what was put.
 pub(super) async fn sequences(drive: &LocalDrive, key: &str) -> Vec<u64> {
-    let rows = try_rows(drive, key).await.unwrap();
-    let check = |row: &RowAnswer| {
-        let sequence = row.head.order.sequence;
-        let inline = row.inline.clone().unwrap_or_default();
-        let expected = commit(key, sequence, usize::try_from(row.head.size).unwrap());
+    let records = try_records(drive, key).await.unwrap();
+    let check = |record: &DriveRecord| {
+        let sequence = record.header.seq.sequence;
+        let inline = record.inline.clone().unwrap_or_default();
+        let expected = commit(key, sequence, usize::try_from(record.header.size).unwrap());
         assert_eq!(
-            (row.row.as_ref(), Some(inline)),
-            (Some(&expected.row), expected.inline)
+            (record.record.as_ref(), Some(inline)),
+            (Some(&expected.record), expected.inline)
         );
         sequence
     };
-    rows.iter().map(check).collect()
+    records.iter().map(check).collect()
 }
 
-pub(super) fn settle(drive: &LocalDrive, settled: u64) {
+pub(super) fn mark_committed(drive: &LocalDrive, committed: u64) {
     let (slot, epoch) = (Slot::new(SLOT), Epoch::new(1, 5));
-    let marks = vec![SettleMark {
+    let watermarks = vec![CommitWatermark {
         slot,
         epoch,
-        settled,
-        complete: settled,
+        committed,
+        complete: committed,
     }];
-    drive.settle(Settles {
-        marks,
-        ..Settles::default()
+    drive.mark_committed(WatermarkUpdate {
+        watermarks,
+        ..WatermarkUpdate::default()
     });
 }
 
 /// Fails if a settle drops more in one batch than that has room for: here more than a whole segment holds.
 #[test]
-fn what_one_settle_replaces_goes_in_as_many_batches_as_it_takes() {
-    let scratch = formatted();
+fn large_prune_is_split_across_batches() {
+    let dir = formatted_dir();
     let mut options = Options::new(secret());
-    options.limits.segment_len_max = 1 << 20;
-    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    options.limits.max_segment_len = 1 << 20;
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
     // One key with many rows, and many with two.
     let name = |sequence: u64| format!("{:01000}", sequence.saturating_sub(1_200) / 2);
     runtime().block_on(async {
@@ -163,124 +163,124 @@ fn what_one_settle_replaces_goes_in_as_many_batches_as_it_takes() {
             // The next segment may not be ready yet.
             while drive.commit(commit(&name(sequence), sequence, 1)).await == Err(Error::Full) {}
         }
-        settle(&drive, 4_000);
+        mark_committed(&drive, 4_000);
         let deadline = Instant::now() + Duration::from_secs(60);
         for sequence in [1_201, 3_999] {
             while sequences(&drive, &name(sequence)).await != [sequence] {
                 assert!(Instant::now() < deadline, "{sequence}");
-                drive.prove().await.unwrap();
+                drive.probe_write().await.unwrap();
             }
         }
     });
     drop(drive);
-    let segments = fs::read_dir(scratch.path().join("index/log")).unwrap();
+    let segments = fs::read_dir(dir.path().join("index/log")).unwrap();
     let mut lens = segments.map(|entry| entry.unwrap().metadata().unwrap().len());
     assert!(lens.all(|len| len <= 1 << 20));
 }
 
-struct Directories(Vec<Scratch>);
+struct LocalDriveFactory(Vec<TempDir>);
 
-impl Subject for Directories {
-    async fn make(&mut self) -> Arc<dyn Drive> {
-        self.0.push(formatted());
-        Arc::new(opened(self.0.last().unwrap().path()))
+impl DriveFactory for LocalDriveFactory {
+    async fn create(&mut self) -> Arc<dyn Drive> {
+        self.0.push(formatted_dir());
+        Arc::new(open_drive(self.0.last().unwrap().path()))
     }
 
     async fn reopen(&mut self, drive: Arc<dyn Drive>) -> Arc<dyn Drive> {
         drop(drive);
-        Arc::new(opened(self.0.last().unwrap().path()))
+        Arc::new(open_drive(self.0.last().unwrap().path()))
     }
 }
 
 #[test]
-fn the_engine_keeps_every_promise() {
-    runtime().block_on(conformance(&mut Directories(Vec::new())));
+fn local_drive_passes_conformance_suite() {
+    runtime().block_on(run_conformance_suite(&mut LocalDriveFactory(Vec::new())));
 }
 
 #[test]
-fn a_deleted_drive_acknowledges_nothing() {
+fn deleted_drive_rejects_writes() {
     type Change = fn(&Path);
-    let ways: [Change; 4] = [
+    let cases: [Change; 4] = [
         |path| fs::remove_dir_all(path).unwrap(),
         |path| fs::remove_file(path.join("sarsen.json")).unwrap(),
         |path| fs::remove_dir_all(path.join("index")).unwrap(),
         |path| fs::rename(path, path.with_extension("elsewhere")).unwrap(),
     ];
-    for unmake in ways {
-        let scratch = formatted();
-        let drive = opened(scratch.path());
+    for detach in cases {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
         runtime().block_on(async {
             put(&drive, "a", 1, 10).await;
-            assert_eq!(drive.look().await, Ok(()));
-            unmake(scratch.path());
-            let refused = drive.commit(commit("a", 2, 10)).await;
-            assert!(matches!(refused, Err(Error::Offline(_))), "{refused:?}");
+            assert_eq!(drive.check_files().await, Ok(()));
+            detach(dir.path());
+            let result = drive.commit(commit("a", 2, 10)).await;
+            assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
             assert!(matches!(drive.status(), Status::Offline(_)));
             assert!(matches!(
-                try_rows(&drive, "a").await,
+                try_records(&drive, "a").await,
                 Err(Error::Offline(_))
             ));
         });
         drop(drive);
-        let _ = fs::remove_dir_all(scratch.path().with_extension("elsewhere"));
+        let _ = fs::remove_dir_all(dir.path().with_extension("elsewhere"));
     }
 }
 
 /// Fails if only writes find out.
 #[test]
-fn a_deleted_drive_is_noticed_without_a_write() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
-    fs::remove_dir_all(scratch.path()).unwrap();
+fn check_files_detects_deleted_drive() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    fs::remove_dir_all(dir.path()).unwrap();
     assert_eq!(drive.status(), Status::Online);
-    let noticed = runtime().block_on(drive.look());
-    assert!(matches!(noticed, Err(Error::Offline(_))), "{noticed:?}");
+    let result = runtime().block_on(drive.check_files());
+    assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
     assert!(matches!(drive.status(), Status::Offline(_)));
 }
 
 #[test]
-fn a_closed_drive_has_nothing_to_replay() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn close_flushes_index_and_watermarks() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         for sequence in 1..=100 {
             put(&drive, &format!("key {sequence}"), sequence, 100).await;
         }
-        settle(&drive, 100);
+        mark_committed(&drive, 100);
     });
     drive.close();
-    let refused = runtime().block_on(drive.commit(commit("late", 200, 1)));
-    assert!(matches!(refused, Err(Error::Offline(_))));
+    let result = runtime().block_on(drive.commit(commit("late", 200, 1)));
+    assert!(matches!(result, Err(Error::Offline(_))));
     drop(drive);
-    let drive = opened(scratch.path());
+    let drive = open_drive(dir.path());
     assert_eq!((drive.stats().entries, drive.stats().runs), (100, 1));
     runtime().block_on(async {
-        assert_eq!(drive.positions().0, 101);
-        let rows = try_rows(&drive, "key 7").await.unwrap();
-        assert!(rows[0].settled, "told before the close");
+        assert_eq!(drive.log_positions().0, 101);
+        let records = try_records(&drive, "key 7").await.unwrap();
+        assert!(records[0].committed, "told before the close");
         assert_eq!(sequences(&drive, "key 7").await, [7]);
     });
 }
 
 /// Fails if a new drive on an old seat repeats positions, or takes the leap for a loss at its next start.
 #[test]
-fn a_log_goes_on_behind_what_its_seat_reached() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn log_continues_after_predecessor_position() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         put(&drive, "before", 1, 100).await;
-        drive.go_on_behind(1_000).await.unwrap();
-        assert_eq!(drive.positions().0, 1_001);
+        drive.advance_log_past(1_000).await.unwrap();
+        assert_eq!(drive.log_positions().0, 1_001);
         put(&drive, "behind", 2, 100).await;
-        drive.go_on_behind(7).await.unwrap();
-        assert_eq!(drive.positions().0, 1_003);
+        drive.advance_log_past(7).await.unwrap();
+        assert_eq!(drive.log_positions().0, 1_003);
     });
     drive.abandon();
     let options = Options {
-        position: 1_003,
+        expected_position: 1_003,
         ..Options::new(secret())
     };
-    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
     assert_eq!(drive.status(), Status::Online);
     runtime().block_on(async {
         for (key, sequence) in [("before", 1), ("behind", 2)] {
@@ -290,20 +290,20 @@ fn a_log_goes_on_behind_what_its_seat_reached() {
 }
 
 #[test]
-fn a_drive_that_joins_says_so_until_it_votes() {
-    let scratch = formatted();
-    let joining = Options {
-        fresh: super::Standing::Joining,
+fn rebuild_state_survives_restart() {
+    let dir = formatted_dir();
+    let options = Options {
+        initial_state: super::RebuildState::Rebuilding,
         ..Options::new(secret())
     };
-    let open = || LocalDrive::open(scratch.path(), &identity(), &joining).unwrap();
+    let open = || LocalDrive::open(dir.path(), &identity(), &options).unwrap();
     let drive = open();
-    assert_eq!(drive.status(), Status::Joining);
+    assert_eq!(drive.status(), Status::Rebuilding);
     drop(drive);
     let drive = open();
-    assert_eq!(drive.status(), Status::Joining, "after a restart too");
+    assert_eq!(drive.status(), Status::Rebuilding, "after a restart too");
     runtime()
-        .block_on(drive.set_standing(super::Standing::Voting))
+        .block_on(drive.set_rebuild_state(super::RebuildState::InSync))
         .unwrap();
     drop(drive);
     assert_eq!(open().status(), Status::Online);
@@ -312,17 +312,20 @@ fn a_drive_that_joins_says_so_until_it_votes() {
 /// Fails if what a disk cannot read is as good as unknown, and never written again; and if a drive
 /// that reads nothing is not asked whether it still writes.
 #[test]
-fn a_row_that_the_disk_cannot_read_is_damaged_and_the_drive_tried() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn unreadable_record_is_corrupt_and_triggers_write_probe() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         put(&drive, "a", 1, 100).await;
-        drive.lose_log();
+        drive.make_log_unreadable();
         let before = drive.stats();
-        let found = want(&drive, "a", Want::Latest).await;
+        let found = read_selected(&drive, "a", VersionSelector::Latest).await;
         assert!(matches!(found, Err(Error::Corrupt(_))), "{found:?}");
-        let gap = try_rows(&drive, "a").await.unwrap();
-        assert!(gap[0].row.is_none(), "a history shows that it is there");
+        let history = try_records(&drive, "a").await.unwrap();
+        assert!(
+            history[0].record.is_none(),
+            "a history shows that it is there"
+        );
         assert_eq!(drive.stats().corrupt_reads, before.corrupt_reads + 2);
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(10);
         while drive.stats().batches == before.batches {
@@ -335,36 +338,37 @@ fn a_row_that_the_disk_cannot_read_is_damaged_and_the_drive_tried() {
 
 /// Fails if a row refers to a file whose name was given in a life that ended before it was synced.
 #[test]
-fn the_name_of_a_file_that_is_there_already_is_synced_with_its_row() {
-    let scratch = formatted();
-    let counted = crate::failpoint::Failpoints::counting(
-        scratch.path().join("failpoint"),
-        "publish.after-sync",
-    );
+fn commit_syncs_directory_of_existing_file() {
+    let dir = formatted_dir();
+    let failpoints =
+        crate::failpoint::Failpoints::counting(dir.path().join("failpoint"), "publish.after-sync");
     let options = Options {
-        failpoints: counted.clone(),
+        failpoints: failpoints.clone(),
         ..Options::new(secret())
     };
-    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
     runtime().block_on(async {
         let mut first = commit("a", 1, 9);
-        let row = Arc::make_mut(&mut first.row);
-        row.head.placed = Placed::File;
-        row.files = [row.head.data].into();
+        let record = Arc::make_mut(&mut first.record);
+        record.header.location = DataLocation::File;
+        record.files = [record.header.data_id].into();
         first.inline = None;
-        let stage = drive.stage(row.head.data, register("a")).await.unwrap();
+        let stage = drive
+            .stage(record.header.data_id, test_key("a"))
+            .await
+            .unwrap();
         stage.finish().await.unwrap();
         drive.commit(first.clone()).await.unwrap();
-        assert_eq!(counted.passes(), 1);
+        assert_eq!(failpoints.hit_count(), 1);
         drive.commit(first).await.unwrap();
-        assert_eq!(counted.passes(), 2);
+        assert_eq!(failpoints.hit_count(), 2);
     });
 }
 
 #[test]
-fn entries_that_no_segment_could_hold_are_refused() {
-    let scratch = formatted();
-    let drive = opened(scratch.path());
+fn rejects_oversized_entries() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
     runtime().block_on(async {
         let huge = drive.commit(commit("huge", 1, 13 << 20)).await;
         assert_eq!(huge, Err(Error::Io(std::io::ErrorKind::InvalidInput)));
@@ -381,42 +385,44 @@ fn entries_that_no_segment_could_hold_are_refused() {
 
 /// A scrub keeps the name at which it stands there.
 #[test]
-fn values_of_the_small_store_are_sealed_and_open_with_the_secret_alone() {
-    let (scratch, name) = (formatted(), Bytes::from_static(b"name"));
+fn metadata_kv_values_are_encrypted() {
+    let (dir, name) = (formatted_dir(), Bytes::from_static(b"name"));
     let value = Bytes::from_static(b"telltale");
     runtime().block_on(async {
         let write = MetaWrite {
             key: name.clone(),
             value: Some(value.clone()),
         };
-        opened(scratch.path())
+        open_drive(dir.path())
             .meta_write(vec![write])
             .await
             .unwrap();
-        let log = std::fs::read(scratch.path().join("index/log/0000000000000001.log")).unwrap();
+        let log = std::fs::read(dir.path().join("index/log/0000000000000001.log")).unwrap();
         let has = |word: &[u8]| log[..1 << 16].windows(word.len()).any(|it| it == word);
         assert!(has(&name) && !has(&value));
         let other = Options::new(crate::Secret::new(&[1; 32]));
-        let refused = LocalDrive::open(scratch.path(), &identity(), &other).err();
-        assert!(matches!(refused, Some(Error::Offline(why)) if why.contains("another secret")));
-        let found = opened(scratch.path()).meta_scan(name.clone()).await;
+        let result = LocalDrive::open(dir.path(), &identity(), &other).err();
+        assert!(
+            matches!(result, Some(Error::Offline(reason)) if reason.contains("another secret"))
+        );
+        let found = open_drive(dir.path()).meta_scan(name.clone()).await;
         assert_eq!(found.unwrap(), [(name, value)]);
     });
 }
 
 #[test]
-fn a_page_ends_among_many_marks_and_the_next_goes_on() {
-    let scratch = formatted();
+fn scan_pages_through_many_deletions() {
+    let dir = formatted_dir();
     let mut options = Options::new(secret());
-    options.limits.marks_max = 3;
-    let drive = LocalDrive::open(scratch.path(), &identity(), &options).unwrap();
+    options.limits.max_deletions = 3;
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
     runtime().block_on(async {
         for sequence in 1..=20 {
             let commit = commit(&format!("{sequence:02}"), sequence, 1);
             let discard = Discard {
                 fence: commit.fence,
-                register: Arc::clone(&commit.register),
-                rows: vec![(at(sequence), at(sequence))],
+                record_key: Arc::clone(&commit.record_key),
+                records: vec![(seq_at(sequence), seq_at(sequence))],
                 keep: [].into(),
             };
             drive.commit(commit).await.unwrap();
@@ -430,11 +436,11 @@ fn a_page_ends_among_many_marks_and_the_next_goes_on() {
                 start,
                 prefix: Vec::new(),
                 delimiter: None,
-                want: Want::All,
-                rows_max: 100,
+                selector: VersionSelector::All,
+                max_records: 100,
             });
             let page = page.await.unwrap();
-            found.extend(page.rows.iter().map(|row| row.head.order.sequence));
+            found.extend(page.records.iter().map(|record| record.header.seq.sequence));
             (next, pages) = (page.next, pages + 1);
         }
         assert_eq!((found, pages), (vec![4, 14], 6));

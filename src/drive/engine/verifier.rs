@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::batch::ALIGN;
-use super::head::Location;
-use super::keeper::Keeper;
+use super::checkpoint::Checkpointer;
+use super::index_value::LogLocation;
 use super::parity::parity_of;
-use super::replay::{LoadedBatch, Reader};
-use super::segment::{FIRST_BATCH, Segment};
+use super::replay::{LoadedBatch, SegmentReader};
+use super::segment::{FIRST_BATCH_OFFSET, Segment};
 use super::shared::Shared;
-use crate::contract::Error;
-use crate::fault::from_io;
+use crate::api::Error;
+use crate::os_error::from_io;
 
 /// How many of the newest log segments are verified at startup.
 const STARTUP_SEGMENTS: usize = 2;
@@ -25,26 +25,26 @@ const PAUSE: Duration = Duration::from_millis(900);
 const SEARCH_DISTANCES: [u64; 3] = [256 << 10, 4 << 20, u64::MAX];
 
 /// Verifies the drive at startup and on request, until it closes.
-pub(super) fn run(keeper: &Keeper) {
-    let chores = &keeper.shared.chores;
-    let mut segments_max = STARTUP_SEGMENTS;
-    while verify(keeper, segments_max).is_continue() {
-        chores.wait(None, |chores| chores.stop || chores.verify);
-        chores.look(|chores| chores.verify = false);
-        segments_max = usize::MAX;
+pub(super) fn run(checkpointer: &Checkpointer) {
+    let tasks = &checkpointer.shared.tasks;
+    let mut max_segments = STARTUP_SEGMENTS;
+    while verify(checkpointer, max_segments).is_continue() {
+        tasks.wait(None, |tasks| tasks.stop || tasks.verify);
+        tasks.with_state(|tasks| tasks.verify = false);
+        max_segments = usize::MAX;
     }
 }
 
 /// Verifies the metadata and the newest log segments. Breaks if the drive closes.
-pub(super) fn verify(keeper: &Keeper, segments_max: usize) -> ControlFlow<()> {
-    let shared = &keeper.shared;
+pub(super) fn verify(checkpointer: &Checkpointer, max_segments: usize) -> ControlFlow<()> {
+    let shared = &checkpointer.shared;
     let mut slice_start = Instant::now();
     let mut throttle = || {
         if slice_start.elapsed() > WORK_SLICE {
-            shared.chores.wait(Some(PAUSE), |chores| chores.stop);
+            shared.tasks.wait(Some(PAUSE), |tasks| tasks.stop);
             slice_start = Instant::now();
         }
-        match shared.chores.look(|chores| chores.stop) {
+        match shared.tasks.with_state(|tasks| tasks.stop) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
@@ -56,7 +56,7 @@ pub(super) fn verify(keeper: &Keeper, segments_max: usize) -> ControlFlow<()> {
     };
     throttle()?;
     log_failure(shared.root.repair_bootstrap_files());
-    log_failure(keeper.repair_manifests());
+    log_failure(checkpointer.repair_manifests());
     let runs = shared.tree().runs.clone();
     for run in runs {
         run.verify(&mut throttle)?;
@@ -64,8 +64,8 @@ pub(super) fn verify(keeper: &Keeper, segments_max: usize) -> ControlFlow<()> {
     }
     // By number: a segment cannot be recycled while it is referenced.
     let ids: Vec<u64> = shared.segments.all().iter().map(|it| it.id).collect();
-    for id in ids.into_iter().rev().take(segments_max) {
-        if let Some(segment) = shared.segments.find(id) {
+    for id in ids.into_iter().rev().take(max_segments) {
+        if let Some(segment) = shared.segments.get(id) {
             let read = read_batches(shared, &segment, 0..u64::MAX, |_| throttle());
             log_failure(read.map_err(|error| from_io(&error)));
         }
@@ -84,30 +84,30 @@ pub(super) fn read_batches(
 ) -> io::Result<()> {
     let segments = &shared.segments;
     let end = range.end.min(segment.used.load(Ordering::Acquire));
-    let mut at = range.start.max(FIRST_BATCH.into()) / ALIGN as u64 * ALIGN as u64;
+    let mut pos = range.start.max(FIRST_BATCH_OFFSET.into()) / ALIGN as u64 * ALIGN as u64;
     let Some(opened) = segments.reopen(segment)? else {
         return Ok(());
     };
     let direct = segments.open_direct(segment.id, false)?;
-    let mut reader = Reader::of_tail(&opened, shared.drive, direct)?;
+    let mut reader = SegmentReader::uncached(&opened, shared.drive, direct)?;
     reader.enable_repair(segments, usize::MAX);
     let mut previous: Option<LoadedBatch> = None;
-    while at < end {
-        let Some(batch) = reader.load(at)? else {
-            at = reader.later_batch(at, 0)?.unwrap_or(end);
+    while pos < end {
+        let Some(batch) = reader.load(pos)? else {
+            pos = reader.find_later_batch(pos, 0)?.unwrap_or(end);
             continue;
         };
         // A one-block gap between consecutive batches is a damaged parity block.
         if let Some(previous) = previous
-            && previous.crc == batch.header.chain
-            && previous.end + ALIGN as u64 == at
+            && previous.crc == batch.header.prev_crc
+            && previous.end + ALIGN as u64 == pos
         {
             segments.repair_block(segment.id, previous.end, &parity_of(&previous.bytes));
         }
         if visit(&batch).is_break() {
             break;
         }
-        at = batch.end;
+        pos = batch.end;
         previous = Some(batch);
     }
     Ok(())
@@ -117,10 +117,10 @@ pub(super) fn read_batches(
 pub(super) fn recover_record(
     shared: &Shared,
     segment: &Segment,
-    at: Location,
+    location: LogLocation,
     len: usize,
 ) -> Option<Vec<u8>> {
-    let offset = u64::from(at.offset);
+    let offset = u64::from(location.offset);
     let (mut record, mut found_batch) = (None, false);
     for distance in SEARCH_DISTANCES {
         let range = offset.saturating_sub(distance)..offset;

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Drive, Fence, Identity, LocalDrive, Options, Register, Row, SettleMark, Settles,
+    Commit, CommitWatermark, Drive, Fence, Identity, LocalDrive, Options, Record, RecordKey,
+    WatermarkUpdate,
 };
 use types::{
-    BucketId, DataId, DeploymentId, DriveId, Epoch, Etag, Geometry, Head, Kind, ObjectKey, Order,
-    Placed, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
+    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 const FRAME_LEN: usize = 32 + 2048;
@@ -53,14 +54,16 @@ fn run(
 ) -> (f64, f64, f64) {
     let root = Path::new("commits-bench");
     let _ = std::fs::remove_dir_all(root);
-    let drives: Arc<[LocalDrive]> = (0..count).map(|place| open(root, place)).collect();
+    let drives: Arc<[LocalDrive]> = (0..count)
+        .map(|drive_index| open(root, drive_index))
+        .collect();
     let sequence = Arc::new(AtomicU64::new(1));
-    let (begun, cpu) = (Instant::now(), cpu_time());
+    let (started, cpu) = (Instant::now(), cpu_time());
     runtime.block_on(async {
         let client = |_| {
             let (drives, sequence) = (Arc::clone(&drives), Arc::clone(&sequence));
             tokio::spawn(async move {
-                while begun.elapsed() < time {
+                while started.elapsed() < time {
                     put(&drives, sequence.fetch_add(1, Ordering::Relaxed)).await;
                 }
             })
@@ -70,7 +73,7 @@ fn run(
             task.await.expect("a client");
         }
     });
-    let (cpu, elapsed) = (cpu_time() - cpu, begun.elapsed());
+    let (cpu, elapsed) = (cpu_time() - cpu, started.elapsed());
     let commits = (sequence.load(Ordering::Relaxed) - 1) as f64;
     let batches = drives
         .iter()
@@ -86,15 +89,15 @@ fn run(
     )
 }
 
-fn open(root: &Path, place: u8) -> LocalDrive {
+fn open(root: &Path, drive_index: u8) -> LocalDrive {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
-        drive: DriveId::from_bytes([place + 1; 16]),
+        drive: DriveId::from_bytes([drive_index + 1; 16]),
         pool: 0,
         set: 0,
-        place,
+        drive_index,
     };
-    let path = root.join(place.to_string());
+    let path = root.join(drive_index.to_string());
     let geometry = Geometry::new(2, 2).expect("2+2 is a geometry");
     let secret = drive::Secret::new(&[7; 32]);
     drive::format(&path, &identity, geometry, &secret, None).expect("an empty directory");
@@ -105,15 +108,15 @@ fn open(root: &Path, place: u8) -> LocalDrive {
 async fn put(drives: &[LocalDrive], sequence: u64) {
     let epoch = Epoch::new(0, 1);
     let slot = Slot::new(u16::try_from(sequence % 1024).unwrap_or(0));
-    let order = Order::new(epoch, sequence);
+    let seq = SequenceNumber::new(epoch, sequence);
     let key = ObjectKey::parse(&format!("some/prefix/object-{sequence:012}")).expect("a key");
-    let register = Arc::new(Register::object(BucketId::from_u64(7), &key));
-    let head = Head {
-        kind: Kind::Object,
+    let record_key = Arc::new(RecordKey::object(BucketId::from_u64(7), &key));
+    let header = RecordHeader {
+        kind: RecordKind::Object,
         version: VersionId::Null,
-        born: order,
-        order,
-        prev: Order::ZERO,
+        created_seq: seq,
+        seq,
+        prev: SequenceNumber::ZERO,
         size: 4096,
         modified: Timestamp::from_millis(1),
         etag: Etag::Md5([7; 16]),
@@ -121,13 +124,13 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
         rotation: 0,
         write_set: types::WriteSet::Any,
         class: StorageClass::Standard,
-        placed: Placed::Inline,
-        data: DataId::from_bytes(order.to_bytes()),
+        location: DataLocation::Inline,
+        data_id: DataId::from_bytes(seq.to_bytes()),
     };
-    let row = Arc::new(Row {
-        head,
+    let record = Arc::new(Record {
+        header,
         files: Arc::new([]),
-        tail: Bytes::from(vec![3; 80]),
+        metadata: Bytes::from(vec![3; 80]),
     });
     let frame = Bytes::from(vec![5; FRAME_LEN]);
     let commits: Vec<_> = drives
@@ -135,8 +138,8 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
         .map(|drive| {
             drive.commit(Commit {
                 fence: Fence { slot, epoch },
-                register: Arc::clone(&register),
-                row: Arc::clone(&row),
+                record_key: Arc::clone(&record_key),
+                record: Arc::clone(&record),
                 inline: Some(frame.clone()),
             })
         })
@@ -146,14 +149,14 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
     }
     if sequence.is_multiple_of(1000) {
         for drive in drives {
-            drive.settle(Settles {
-                marks: vec![SettleMark {
+            drive.mark_committed(WatermarkUpdate {
+                watermarks: vec![CommitWatermark {
                     slot,
                     epoch,
-                    settled: sequence,
+                    committed: sequence,
                     complete: sequence,
                 }],
-                ..Settles::default()
+                ..WatermarkUpdate::default()
             });
         }
     }

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drive::{Drive, Identity, LocalDrive, Options, Register};
+use drive::{Drive, Identity, LocalDrive, Options, RecordKey};
 use rustix::fs::OFlags;
 use types::{BucketId, DataId, DeploymentId, DriveId, Geometry, ObjectKey};
 
@@ -24,17 +24,17 @@ const DRIVES: u8 = 4;
 /// A second in the kernel's process statistics (`USER_HZ`).
 const CLOCK_TICKS: f64 = 100.0;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What is to be written.
 #[derive(Clone, Copy)]
-struct Load {
+struct Workload {
     uploads: usize,
     object_mib: usize,
     objects: usize,
 }
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let mut arguments = std::env::args().skip(1);
     let directory = arguments
         .next()
@@ -42,7 +42,7 @@ fn main() -> Result<(), Failure> {
     let directory = Path::new(&directory);
     let mut number = |default| arguments.next().map_or(Ok(default), |text| text.parse());
     let (uploads, object_mib) = (number(8)?, number(64)?);
-    let load = Load {
+    let load = Workload {
         uploads,
         object_mib,
         objects: number(uploads * 4)?,
@@ -67,11 +67,11 @@ fn main() -> Result<(), Failure> {
 fn measure(
     name: &str,
     mib: usize,
-    work: impl FnOnce() -> Result<(), Failure>,
-) -> Result<f64, Failure> {
-    let (begun, cpu) = (Instant::now(), cpu_seconds()?);
+    work: impl FnOnce() -> Result<(), BoxError>,
+) -> Result<f64, BoxError> {
+    let (started, cpu) = (Instant::now(), cpu_seconds()?);
     work()?;
-    let (elapsed, cpu) = (begun.elapsed().as_secs_f64(), cpu_seconds()? - cpu);
+    let (elapsed, cpu) = (started.elapsed().as_secs_f64(), cpu_seconds()? - cpu);
     let speed = mib as f64 / elapsed;
     println!(
         "{name:<28} {speed:>8.0} {:>14.3}",
@@ -81,7 +81,7 @@ fn measure(
 }
 
 /// User and system time of this process so far.
-fn cpu_seconds() -> Result<f64, Failure> {
+fn cpu_seconds() -> Result<f64, BoxError> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let fields = stat
         .rsplit_once(") ")
@@ -94,10 +94,12 @@ fn cpu_seconds() -> Result<f64, Failure> {
 }
 
 /// Four files at once, 1 MiB a write, each synced at its end.
-fn write_raw(directory: &Path, mib: usize) -> Result<(), Failure> {
+fn write_raw(directory: &Path, mib: usize) -> Result<(), BoxError> {
     thread::scope(|scope| {
-        let write = |place: u8| {
-            scope.spawn(move || write_raw_file(&directory.join(format!("raw{place}")), mib / 4))
+        let write = |drive_index: u8| {
+            scope.spawn(move || {
+                write_raw_file(&directory.join(format!("raw{drive_index}")), mib / 4)
+            })
         };
         let writers: Vec<_> = (0..DRIVES).map(write).collect();
         writers
@@ -106,7 +108,7 @@ fn write_raw(directory: &Path, mib: usize) -> Result<(), Failure> {
     })
 }
 
-fn write_raw_file(path: &Path, mib: usize) -> Result<(), Failure> {
+fn write_raw_file(path: &Path, mib: usize) -> Result<(), BoxError> {
     let flags = OFlags::DIRECT.bits().cast_signed();
     let file = OpenOptions::new()
         .write(true)
@@ -119,31 +121,32 @@ fn write_raw_file(path: &Path, mib: usize) -> Result<(), Failure> {
         .get(memory.as_ptr().align_offset(4096)..)
         .and_then(|aligned| aligned.get(..MIB));
     let block = block.ok_or("memory cannot be aligned")?;
-    for at in 0..mib {
-        file.write_all_at(block, (at * MIB) as u64)?;
+    for index in 0..mib {
+        file.write_all_at(block, (index * MIB) as u64)?;
     }
     file.sync_data()?;
     fs::remove_file(path)?;
     Ok(())
 }
 
-async fn stage_all(directory: &Path, load: Load) -> Result<(), Failure> {
-    let drives: Result<Vec<_>, Failure> = (0..DRIVES)
-        .map(|place| open_drive(directory, place))
+async fn stage_all(directory: &Path, load: Workload) -> Result<(), BoxError> {
+    let drives: Result<Vec<_>, BoxError> = (0..DRIVES)
+        .map(|drive_index| open_drive(directory, drive_index))
         .collect();
     let drives: Arc<Vec<LocalDrive>> = Arc::new(drives?);
-    let begun = Arc::new(AtomicUsize::new(0));
+    let started = Arc::new(AtomicUsize::new(0));
     let frame = Bytes::from(vec![7; FRAME_LEN]);
     let uploads: Vec<_> = (0..load.uploads)
         .map(|upload| {
-            let (drives, begun, frame) = (Arc::clone(&drives), Arc::clone(&begun), frame.clone());
+            let (drives, started, frame) =
+                (Arc::clone(&drives), Arc::clone(&started), frame.clone());
             tokio::spawn(async move {
-                while begun.fetch_add(1, Ordering::Relaxed) < load.objects {
+                while started.fetch_add(1, Ordering::Relaxed) < load.objects {
                     // The same id again: what was staged before gives way.
                     let data = DataId::from_bytes((upload as u128).to_be_bytes());
                     upload_one(&drives, data, &frame, load.object_mib).await?;
                 }
-                Ok::<(), Failure>(())
+                Ok::<(), BoxError>(())
             })
         })
         .collect();
@@ -153,14 +156,14 @@ async fn stage_all(directory: &Path, load: Load) -> Result<(), Failure> {
     Ok(())
 }
 
-fn open_drive(directory: &Path, place: u8) -> Result<LocalDrive, Failure> {
-    let path = directory.join(format!("drive{place}"));
+fn open_drive(directory: &Path, drive_index: u8) -> Result<LocalDrive, BoxError> {
+    let path = directory.join(format!("drive{drive_index}"));
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
-        drive: DriveId::from_bytes([place; 16]),
+        drive: DriveId::from_bytes([drive_index; 16]),
         pool: 0,
         set: 0,
-        place,
+        drive_index,
     };
     let secret = drive::Secret::new(&[7; 32]);
     if !path.exists() {
@@ -175,14 +178,14 @@ async fn upload_one(
     data: DataId,
     frame: &Bytes,
     blocks: usize,
-) -> Result<(), Failure> {
-    let register = Arc::new(Register::object(
+) -> Result<(), BoxError> {
+    let record_key = Arc::new(RecordKey::object(
         BucketId::from_u64(1),
         &ObjectKey::parse("key")?,
     ));
     let mut stages = Vec::new();
     for drive in drives {
-        stages.push(drive.stage(data, Arc::clone(&register)).await?);
+        stages.push(drive.stage(data, Arc::clone(&record_key)).await?);
     }
     for _ in 0..blocks {
         for stage in &mut stages {

@@ -15,7 +15,7 @@ pub(super) const ALIGNMENT: usize = 4096;
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 /// So much of a buffer lies before its huge page: one that only joins the ends of frames takes none, nor one that holds a
 /// single frame of eight data shards or more.
-const FRONT_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
+const SMALL_PAGE_PREFIX_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
 
 /// A buffer that begins at a multiple of [`ALIGNMENT`]. A drive has few, each lent to
 /// one write at a time, so that memory does not grow with the files being written.
@@ -36,11 +36,13 @@ impl AlignedBuffer {
             "whole blocks only"
         );
         let huge_len = capacity.next_multiple_of(HUGE_PAGE_LEN);
-        let bytes = MmapMut::map_anon(FRONT_LEN + HUGE_PAGE_LEN + huge_len)
+        let bytes = MmapMut::map_anon(SMALL_PAGE_PREFIX_LEN + HUGE_PAGE_LEN + huge_len)
             .unwrap_or_else(|_| handle_alloc_error(Layout::new::<[u8; HUGE_PAGE_LEN]>()));
-        let start = bytes[FRONT_LEN..].as_ptr().align_offset(HUGE_PAGE_LEN);
+        let start = bytes[SMALL_PAGE_PREFIX_LEN..]
+            .as_ptr()
+            .align_offset(HUGE_PAGE_LEN);
         // A system that says no has small pages, which do.
-        let _ = bytes.advise_range(Advice::HugePage, start + FRONT_LEN, huge_len);
+        let _ = bytes.advise_range(Advice::HugePage, start + SMALL_PAGE_PREFIX_LEN, huge_len);
         Self {
             bytes,
             start,
@@ -57,8 +59,8 @@ impl AlignedBuffer {
     /// Copies as much of `bytes` as fits, and returns the rest.
     pub(super) fn fill<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let (fits, rest) = bytes.split_at(bytes.len().min(self.capacity - self.len));
-        let at = self.start + self.len;
-        self.bytes[at..at + fits.len()].copy_from_slice(fits);
+        let pos = self.start + self.len;
+        self.bytes[pos..pos + fits.len()].copy_from_slice(fits);
         self.len += fits.len();
         rest
     }
@@ -83,16 +85,16 @@ impl AlignedBuffer {
 /// be had that way.
 pub(super) fn read_direct(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
     rustix::fs::fcntl_setfl(file, OFlags::DIRECT)?;
-    let before = usize::try_from(offset % ALIGNMENT as u64).map_err(|_| Errno::INVAL)?;
-    let blocks_len = (before + len).next_multiple_of(ALIGNMENT);
+    let lead_len = usize::try_from(offset % ALIGNMENT as u64).map_err(|_| Errno::INVAL)?;
+    let blocks_len = (lead_len + len).next_multiple_of(ALIGNMENT);
     let mut bytes = vec![0; ALIGNMENT + blocks_len];
     let start = bytes.as_ptr().align_offset(ALIGNMENT);
     let blocks = &mut bytes[start..start + blocks_len];
-    let read = retry_on_intr(|| pread(file, &mut *blocks, offset - before as u64))?;
-    if read < before + len {
+    let read = retry_on_intr(|| pread(file, &mut *blocks, offset - lead_len as u64))?;
+    if read < lead_len + len {
         return Err(Errno::INVAL);
     }
-    Ok(Bytes::from(bytes).slice(start + before..start + before + len))
+    Ok(Bytes::from(bytes).slice(start + lead_len..start + lead_len + len))
 }
 
 #[cfg(test)]
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_aligned_and_the_tail_is_apart() {
+    fn splits_into_aligned_blocks_and_remainder() {
         for _ in 0..8 {
             let mut buffer = AlignedBuffer::new(2 * ALIGNMENT);
             assert_eq!(buffer.fill(&[1; 5000]), b"");

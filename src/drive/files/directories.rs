@@ -8,9 +8,9 @@ use rustix::fs::{AtFlags, IFlags};
 use rustix::io::Errno;
 use types::DataId;
 
-use super::entries;
+use super::fs_util;
 use super::inspect::{INDEX, SHARDS, TMP, TMP_FAN_OUT};
-use super::root::{Access, Root};
+use super::root::{DriveRoot, MountMode};
 
 /// Those of an open drive.
 pub(super) struct Directories {
@@ -20,21 +20,21 @@ pub(super) struct Directories {
 }
 
 impl Directories {
-    pub(super) fn open(root: &Root) -> Result<Self, Errno> {
-        let shards = entries::open_directory(root.directory(), SHARDS)?;
+    pub(super) fn open(root: &DriveRoot) -> Result<Self, Errno> {
+        let shards = fs_util::open_directory(root.directory(), SHARDS)?;
         let open_tmp = |fan_out: u8| {
-            let tmp = entries::open_directory(root.directory(), TMP)?;
-            entries::open_directory(&tmp, &format!("{fan_out:x}")).map(Arc::new)
+            let tmp = fs_util::open_directory(root.directory(), TMP)?;
+            fs_util::open_directory(&tmp, &format!("{fan_out:x}")).map(Arc::new)
         };
         let tmp = match root.access() {
-            Access::Writable => (0..TMP_FAN_OUT).map(open_tmp).collect::<Result<_, _>>()?,
-            Access::ReadOnly => Vec::new(),
+            MountMode::Writable => (0..TMP_FAN_OUT).map(open_tmp).collect::<Result<_, _>>()?,
+            MountMode::ReadOnly => Vec::new(),
         };
         Ok(Self { shards, tmp })
     }
 
     /// Whether none of them was removed.
-    pub(super) fn are_there(&self) -> Result<bool, Errno> {
+    pub(super) fn all_exist(&self) -> Result<bool, Errno> {
         for tmp in &self.tmp {
             if rustix::fs::fstat(tmp)?.st_nlink == 0 {
                 return Ok(false);
@@ -45,20 +45,20 @@ impl Directories {
 
     /// The directory in `shards/` of that number.
     pub(super) fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
-        entries::open_directory(&self.shards, &fan_out_name(fan_out))
+        fs_util::open_directory(&self.shards, &fan_out_name(fan_out))
     }
 
     /// Where `data` is staged.
-    pub(super) fn tmp_of(&self, data: DataId) -> Result<&Arc<OwnedFd>, Errno> {
+    pub(super) fn staging_directory(&self, data: DataId) -> Result<&Arc<OwnedFd>, Errno> {
         let [.., last] = data.to_bytes();
         let tmp = self.tmp.get(usize::from(last % TMP_FAN_OUT));
         tmp.ok_or(Errno::ROFS)
     }
 
     /// Removes all that is staged.
-    pub(super) fn empty_tmp(&self) -> Result<(), Errno> {
+    pub(super) fn clear_tmp(&self) -> Result<(), Errno> {
         for directory in &self.tmp {
-            for name in entries::names(directory)? {
+            for name in fs_util::list_names(directory)? {
                 // A directory there is none of ours: it is ignored, as every stray is.
                 let _ = rustix::fs::unlinkat(directory, &name, AtFlags::empty());
             }
@@ -69,14 +69,14 @@ impl Directories {
 
 /// Whether `shards/` is there with all its directories.
 pub(super) fn has_shards(root: &OwnedFd) -> Result<bool, Errno> {
-    match entries::open_directory(root, SHARDS) {
+    match fs_util::open_directory(root, SHARDS) {
         Err(Errno::NOENT) => Ok(false),
         shards => has_fan_outs(&shards?),
     }
 }
 
 fn has_fan_outs(shards: &OwnedFd) -> Result<bool, Errno> {
-    let names: HashSet<String> = match entries::names(shards) {
+    let names: HashSet<String> = match fs_util::list_names(shards) {
         Err(Errno::NOENT) => return Ok(false),
         names => names?.into_iter().collect(),
     };
@@ -86,17 +86,17 @@ fn has_fan_outs(shards: &OwnedFd) -> Result<bool, Errno> {
 /// Makes whatever directories of a drive are missing. Done again it changes nothing.
 pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
     for name in [INDEX, SHARDS, TMP] {
-        entries::make_directory(root, name)?;
+        fs_util::make_directory(root, name)?;
     }
-    let shards = entries::open_directory(root, SHARDS)?;
+    let shards = fs_util::open_directory(root, SHARDS)?;
     for fan_out in 0..=u8::MAX {
-        entries::make_directory(&shards, &fan_out_name(fan_out))?;
+        fs_util::make_directory(&shards, &fan_out_name(fan_out))?;
     }
     rustix::fs::fsync(&shards)?;
-    let tmp = entries::open_directory(root, TMP)?;
-    spread(&tmp);
+    let tmp = fs_util::open_directory(root, TMP)?;
+    spread_subdirectories(&tmp);
     for fan_out in 0..TMP_FAN_OUT {
-        entries::make_directory(&tmp, &format!("{fan_out:x}"))?;
+        fs_util::make_directory(&tmp, &format!("{fan_out:x}"))?;
     }
     rustix::fs::fsync(&tmp)?;
     rustix::fs::fsync(root)
@@ -106,7 +106,7 @@ pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
 /// does by itself. The files of a directory lie near it; if all were made in one place, each
 /// would search the same inode bitmap, and without a journal ext4 walks there past every inode
 /// that was freed in the last minute: a quarter of all CPU time under load.
-fn spread(directory: &OwnedFd) {
+fn spread_subdirectories(directory: &OwnedFd) {
     // Other file systems have no such flag, and none is needed to be right.
     if let Ok(flags) = rustix::fs::ioctl_getflags(directory) {
         let _ = rustix::fs::ioctl_setflags(directory, flags | IFlags::TOPDIR);

@@ -9,14 +9,14 @@ use rustix::fs::{AtFlags, FlockOperation};
 use rustix::io::Errno;
 use types::Geometry;
 
+use super::bootstrap_file::BootstrapFile;
 use super::directories::make_directories;
-use super::entries;
-use super::identity::{self, Formatted};
-use super::inspect::{self, Found, IDENTITY_NEW, TMP};
-use super::note::Note;
+use super::fs_util;
+use super::identity::{self, DriveFormat};
+use super::inspect::{self, IDENTITY_TEMP, PathState, TMP};
 use super::probe;
-use crate::contract::Identity;
-use crate::sealing::Secret;
+use crate::api::Identity;
+use crate::encryption::Secret;
 
 /// Why a directory was not made a drive. Each is one line for an operator.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum FormatError {
         /// The path.
         path: PathBuf,
         /// What it holds.
-        found: Found,
+        found: PathState,
     },
     /// Another process is at work on the same directory.
     #[error("{}: in use by another process", path.display())]
@@ -36,12 +36,12 @@ pub enum FormatError {
         path: PathBuf,
     },
     /// The file system cannot carry a drive.
-    #[error("{}: {lacks}", path.display())]
-    Unfit {
+    #[error("{}: {reason}", path.display())]
+    Unsupported {
         /// The path.
         path: PathBuf,
         /// What it does not do.
-        lacks: &'static str,
+        reason: &'static str,
     },
     /// The operating system refused a step.
     #[error("{}: cannot be formatted: {source}", path.display())]
@@ -62,7 +62,7 @@ pub fn format(
     geometry: Geometry,
     secret: &Secret,
     share: Option<&[u8]>,
-) -> Result<Formatted, FormatError> {
+) -> Result<DriveFormat, FormatError> {
     let io = |source: io::Error| FormatError::Io {
         path: path.to_owned(),
         source,
@@ -90,14 +90,14 @@ fn format_locked(
     geometry: Geometry,
     secret: &Secret,
     share: Option<&[u8]>,
-) -> Result<Formatted, FormatError> {
+) -> Result<DriveFormat, FormatError> {
     let path = || path.to_owned();
     let io = |errno: Errno| FormatError::Io {
         path: path(),
         source: errno.into(),
     };
     let mounted = match inspect::examine_root(root).map_err(io)?.0 {
-        Found::Empty { mounted } => mounted,
+        PathState::Empty { mounted } => mounted,
         found => {
             return Err(FormatError::NotEmpty {
                 path: path(),
@@ -105,22 +105,22 @@ fn format_locked(
             });
         }
     };
-    entries::make_directory(root, TMP).map_err(io)?;
-    if let Some(lacks) = probe::probe(root).map_err(io)? {
+    fs_util::make_directory(root, TMP).map_err(io)?;
+    if let Some(reason) = probe::probe(root).map_err(io)? {
         // Best effort: an empty tmp/ is no hindrance to the next attempt either.
         let _ = rustix::fs::unlinkat(root, TMP, AtFlags::REMOVEDIR);
-        return Err(FormatError::Unfit {
+        return Err(FormatError::Unsupported {
             path: path(),
-            lacks,
+            reason,
         });
     }
-    let formatted = Formatted {
+    let formatted = DriveFormat {
         identity: identity.clone(),
         geometry,
         mounted,
-        check: Some(secret.check(identity)),
+        key_check: Some(secret.key_check_value(identity)),
     };
-    Note::Share.set(root, share).map_err(io)?;
+    BootstrapFile::SecretShare.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;
     Ok(formatted)
 }
@@ -131,9 +131,9 @@ pub fn unformat(path: &Path) -> io::Result<()> {
         return Ok(());
     };
     lock(&root)?;
-    let removed = match inspect::unused(&root) {
+    let removed = match inspect::examine_unused(&root) {
         Some(_) => {
-            entries::remove_file(&root, identity::FILE_NAME).and_then(|()| rustix::fs::fsync(&root))
+            fs_util::remove_file(&root, identity::FILE_NAME).and_then(|()| rustix::fs::fsync(&root))
         }
         None => Ok(()),
     };
@@ -153,16 +153,16 @@ pub(super) fn unlock(root: &OwnedFd) {
     let _ = rustix::fs::flock(root, FlockOperation::Unlock);
 }
 
-fn populate(root: &OwnedFd, formatted: &Formatted) -> Result<(), Errno> {
+fn populate(root: &OwnedFd, formatted: &DriveFormat) -> Result<(), Errno> {
     make_directories(root)?;
     write_identity(root, formatted)
 }
 
 /// Writes the identity into `directory` unless it is intact there. Returns whether a damaged file
 /// was replaced.
-pub(super) fn keep_identity(directory: &OwnedFd, formatted: &Formatted) -> Result<bool, Errno> {
-    let file = entries::open_file(directory, identity::FILE_NAME);
-    let bytes = file.and_then(|file| entries::read_up_to(&file, 0, identity::LEN_MAX + 1));
+pub(super) fn ensure_identity(directory: &OwnedFd, formatted: &DriveFormat) -> Result<bool, Errno> {
+    let file = fs_util::open_file(directory, identity::FILE_NAME);
+    let bytes = file.and_then(|file| fs_util::read_up_to(&file, 0, identity::MAX_LEN + 1));
     if bytes.as_deref() == Ok(formatted.render().as_bytes()) {
         return Ok(false);
     }
@@ -170,12 +170,12 @@ pub(super) fn keep_identity(directory: &OwnedFd, formatted: &Formatted) -> Resul
     Ok(bytes != Err(Errno::NOENT))
 }
 
-fn write_identity(directory: &OwnedFd, formatted: &Formatted) -> Result<(), Errno> {
+fn write_identity(directory: &OwnedFd, formatted: &DriveFormat) -> Result<(), Errno> {
     let text = formatted.render();
-    entries::replace_file(
+    fs_util::replace_file(
         directory,
         identity::FILE_NAME,
-        IDENTITY_NEW,
+        IDENTITY_TEMP,
         text.as_bytes(),
     )
 }
@@ -195,7 +195,7 @@ pub(super) fn create_directories(path: &Path) -> io::Result<()> {
     }
     match std::fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made?,
+        result => result?,
     }
     sync_parent(path)
 }
@@ -215,17 +215,17 @@ mod tests {
     use super::*;
     use crate::files::identity::tests::{format_at, sample};
     use crate::files::inspect::{SHARDS, inspect};
-    use crate::files::scratch::Scratch;
+    use crate::files::temp_dir::TempDir;
 
     type Change = fn(&Path);
 
     #[test]
-    fn a_formatted_directory_says_who_it_is() {
-        let scratch = Scratch::new();
-        let path = scratch.path().join("a/b/c");
-        assert_eq!(inspect(&path), Found::Missing);
+    fn formatted_drive_reports_its_identity() {
+        let dir = TempDir::new();
+        let path = dir.path().join("a/b/c");
+        assert_eq!(inspect(&path), PathState::Missing);
         assert_eq!(format_at(&path).unwrap(), sample());
-        assert_eq!(inspect(&path), Found::Formatted(sample()));
+        assert_eq!(inspect(&path), PathState::Formatted(sample()));
         assert_eq!(fs::read_dir(path.join(SHARDS)).unwrap().count(), 256);
         let again = format_at(&path).unwrap_err().to_string();
         assert!(
@@ -235,22 +235,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_drive_that_was_never_opened_is_unformatted() {
-        let scratch = Scratch::new();
-        let (path, empty) = (scratch.path(), Found::Empty { mounted: false });
+    fn unformat_only_affects_unopened_drive() {
+        let dir = TempDir::new();
+        let (path, empty) = (dir.path(), PathState::Empty { mounted: false });
         format_at(path).unwrap();
         assert_eq!(inspect::inspect_unused(path).as_ref(), Some(&empty));
         unformat(path).unwrap();
         assert_eq!(inspect(path), empty);
         format_at(path).unwrap();
-        drop(crate::files::Root::open(path, &sample().identity).unwrap());
+        drop(crate::files::DriveRoot::open(path, &sample().identity).unwrap());
         assert_eq!(inspect::inspect_unused(path), None);
         unformat(path).unwrap();
-        assert_eq!(inspect(path), Found::Formatted(sample()));
+        assert_eq!(inspect(path), PathState::Formatted(sample()));
     }
 
     #[test]
-    fn what_holds_anything_is_left_alone() {
+    fn non_empty_directory_is_rejected_and_unchanged() {
         let table: [(&str, Change); 4] = [
             (
                 "a drive of MinIO, which is not read in place: name an empty directory, and copy the settings and objects (`sarsen mirror`) as docs/migrate-from-minio.md describes",
@@ -275,16 +275,16 @@ mod tests {
                 fs::write(path.join("sarsen.json"), b"").unwrap()
             }),
         ];
-        for (why, fill) in table {
-            let scratch = Scratch::new();
-            fill(scratch.path());
-            let before = scratch.listing();
-            let error = format_at(scratch.path()).unwrap_err().to_string();
-            assert_eq!(error, format!("{}: {why}", scratch.path().display()));
-            assert_eq!(scratch.listing(), before, "nothing is written: {why}");
+        for (reason, fill) in table {
+            let dir = TempDir::new();
+            fill(dir.path());
+            let before = dir.listing();
+            let error = format_at(dir.path()).unwrap_err().to_string();
+            assert_eq!(error, format!("{}: {reason}", dir.path().display()));
+            assert_eq!(dir.listing(), before, "nothing is written: {reason}");
         }
-        let scratch = Scratch::new();
-        let file = scratch.path().join("file");
+        let dir = TempDir::new();
+        let file = dir.path().join("file");
         fs::write(&file, b"x").unwrap();
         assert!(
             format_at(&file)
@@ -295,59 +295,59 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_formatting_is_done_again() {
+    fn interrupted_format_can_be_retried() {
         let steps: [Change; 6] = [
             |path| fs::create_dir(path.join("lost+found")).unwrap(),
             |path| fs::write(path.join(".gitkeep"), b"").unwrap(),
             |path| fs::create_dir_all(path.join(TMP)).unwrap(),
             |path| fs::write(path.join(TMP).join("probe-1"), b"x").unwrap(),
             |path| fs::create_dir_all(path.join("shards/a7")).unwrap(),
-            |path| fs::write(path.join(IDENTITY_NEW), b"{").unwrap(),
+            |path| fs::write(path.join(IDENTITY_TEMP), b"{").unwrap(),
         ];
-        let scratch = Scratch::new();
+        let dir = TempDir::new();
         for step in steps {
-            step(scratch.path());
-            assert_eq!(inspect(scratch.path()), Found::Empty { mounted: false });
+            step(dir.path());
+            assert_eq!(inspect(dir.path()), PathState::Empty { mounted: false });
         }
-        format_at(scratch.path()).unwrap();
-        assert_eq!(inspect(scratch.path()), Found::Formatted(sample()));
+        format_at(dir.path()).unwrap();
+        assert_eq!(inspect(dir.path()), PathState::Formatted(sample()));
     }
 
     #[test]
-    fn a_drive_without_its_identity_is_damaged_and_not_empty() {
-        let scratch = Scratch::new();
-        format_at(scratch.path()).unwrap();
-        fs::write(scratch.path().join("index/log"), b"x").unwrap();
-        fs::remove_file(scratch.path().join("sarsen.json")).unwrap();
+    fn drive_with_data_but_no_identity_is_damaged() {
+        let dir = TempDir::new();
+        format_at(dir.path()).unwrap();
+        fs::write(dir.path().join("index/log"), b"x").unwrap();
+        fs::remove_file(dir.path().join("sarsen.json")).unwrap();
         assert_eq!(
-            inspect(scratch.path()),
-            Found::Damaged(
+            inspect(dir.path()),
+            PathState::Damaged(
                 "sarsen.json is missing from a drive that holds data; copy it from index/"
             )
         );
-        symlink("/etc/hostname", scratch.path().join("sarsen.json")).unwrap();
+        symlink("/etc/hostname", dir.path().join("sarsen.json")).unwrap();
         assert_eq!(
-            inspect(scratch.path()),
-            Found::Damaged("sarsen.json is not a plain file")
+            inspect(dir.path()),
+            PathState::Damaged("sarsen.json is not a plain file")
         );
     }
 
     #[test]
-    fn a_drive_that_lost_its_mount_is_recognised() {
-        let scratch = Scratch::new();
-        format_at(scratch.path()).unwrap();
-        let mounted = Formatted {
+    fn detects_missing_mount() {
+        let dir = TempDir::new();
+        format_at(dir.path()).unwrap();
+        let mounted = DriveFormat {
             mounted: true,
             ..sample()
         };
-        fs::write(scratch.path().join("sarsen.json"), mounted.render()).unwrap();
-        assert_eq!(inspect(scratch.path()), Found::Unmounted(mounted));
+        fs::write(dir.path().join("sarsen.json"), mounted.render()).unwrap();
+        assert_eq!(inspect(dir.path()), PathState::Unmounted(mounted));
         assert!(inspect::is_mount(&inspect::open_root(Path::new("/proc")).unwrap()).unwrap());
         assert!(inspect::is_mount(&inspect::open_root(Path::new("/")).unwrap()).unwrap());
     }
 
     #[test]
-    fn a_file_system_that_takes_no_writes_is_refused() {
+    fn rejects_unwritable_file_system() {
         let error = format_at(Path::new("/proc/sarsen-test")).unwrap_err();
         assert!(
             error

@@ -1,17 +1,17 @@
 //! Fuzz targets for shard files and `sarsen.json`.
 
-use super::header::{HEADER_LEN, Header};
-use super::identity::Formatted;
+use super::header::{HEADER_LEN, ShardHeader};
+use super::identity::DriveFormat;
 
 /// Parses the header of a shard file, and checks that it survives encoding.
 pub fn shard_header(input: &[u8]) -> Option<()> {
-    assert!(input.len() == HEADER_LEN || Header::decode(input).is_err());
+    assert!(input.len() == HEADER_LEN || ShardHeader::decode(input).is_err());
     let mut block = input.to_vec();
     block.resize(HEADER_LEN - blake3::OUT_LEN, 0);
     block.extend(blake3::derive_key("sarsen shard file header v1", &block));
-    let header = Header::decode(&block).ok()?;
+    let header = ShardHeader::decode(&block).ok()?;
     let encoded = header.encode().expect("a decoded header fits its block");
-    assert_eq!(Header::decode(&encoded), Ok(header));
+    assert_eq!(ShardHeader::decode(&encoded), Ok(header));
     Some(())
 }
 
@@ -19,7 +19,7 @@ pub fn shard_header(input: &[u8]) -> Option<()> {
 pub fn drive_identity(input: &[u8]) -> Option<()> {
     let checksum = blake3::Hash::from(blake3::derive_key("sarsen drive identity v1", input));
     let end = format!(",\n  \"checksum\": \"{checksum}\"\n}}\n");
-    let formatted = Formatted::parse(&[input, end.as_bytes()].concat()).ok()?;
-    assert!(usize::from(formatted.identity.place) < formatted.geometry.drives());
+    let formatted = DriveFormat::parse(&[input, end.as_bytes()].concat()).ok()?;
+    assert!(usize::from(formatted.identity.drive_index) < formatted.geometry.drives());
     Some(())
 }

@@ -11,20 +11,20 @@ use parking_lot::Mutex;
 use super::aligned::{ALIGNMENT, AlignedBuffer, HUGE_PAGE_LEN};
 
 /// Longer frames are worth a write of their own.
-const SHORT_MAX: usize = 384 << 10;
+const MAX_GATHERED_FRAME_LEN: usize = 384 << 10;
 
 /// The buffers that are not in use, the last used one last; `None` for those that were never needed.
-pub(super) type Free = Mutex<Vec<Option<AlignedBuffer>>>;
+pub(super) type FreeList = Mutex<Vec<Option<AlignedBuffer>>>;
 
 /// The buffers of one drive, which go with the last of its stages and writer threads. Who finds none writes frame by frame: nobody
 /// waits for a slow client.
 #[derive(Debug)]
-pub(super) struct Buffers {
+pub(super) struct GatherPool {
     count: usize,
-    free: Mutex<Weak<Free>>,
+    free: Mutex<Weak<FreeList>>,
 }
 
-impl Buffers {
+impl GatherPool {
     /// So many at most.
     pub(super) fn new(count: usize) -> Self {
         let free = Mutex::default();
@@ -33,35 +33,35 @@ impl Buffers {
 
     /// For a file that begins.
     pub(super) fn gatherer(&self) -> Gatherer {
-        let mut known = self.free.lock();
-        let fresh = || Arc::new(Mutex::new((0..self.count).map(|_| None).collect()));
-        let free = known.upgrade().unwrap_or_else(fresh);
-        *known = Arc::downgrade(&free);
+        let mut weak = self.free.lock();
+        let allocate = || Arc::new(Mutex::new((0..self.count).map(|_| None).collect()));
+        let free = weak.upgrade().unwrap_or_else(allocate);
+        *weak = Arc::downgrade(&free);
         Gatherer {
             free,
-            loan: None,
+            current: None,
             offset: 0,
         }
     }
 }
 
 /// Frames in a buffer, which lie in memory as they will in the file.
-struct Loan {
+struct GatherBuffer {
     /// `None` once it is given back.
     buffer: Option<AlignedBuffer>,
     /// What lies before the first.
-    lead: usize,
-    free: Arc<Free>,
+    padding: usize,
+    free: Arc<FreeList>,
 }
 
-impl AsRef<[u8]> for Loan {
+impl AsRef<[u8]> for GatherBuffer {
     fn as_ref(&self) -> &[u8] {
         let buffer = self.buffer.as_ref();
-        buffer.map_or(&[], |buffer| &buffer.content()[self.lead..])
+        buffer.map_or(&[], |buffer| &buffer.content()[self.padding..])
     }
 }
 
-impl Drop for Loan {
+impl Drop for GatherBuffer {
     fn drop(&mut self) {
         self.free.lock().push(self.buffer.take());
     }
@@ -69,8 +69,8 @@ impl Drop for Loan {
 
 /// Gathers the frames of one file.
 pub(super) struct Gatherer {
-    free: Arc<Free>,
-    loan: Option<Loan>,
+    free: Arc<FreeList>,
+    current: Option<GatherBuffer>,
     /// Bytes that came so far.
     offset: usize,
 }
@@ -81,42 +81,45 @@ impl Gatherer {
         let offset = self.offset;
         self.offset = offset.wrapping_add(frames.len());
         // The first frame is the only one of many files.
-        if offset == 0 || frames.len() > SHORT_MAX {
+        if offset == 0 || frames.len() > MAX_GATHERED_FRAME_LEN {
             return [self.take(), Some(frames)];
         }
-        if self.keep(&frames) {
+        if self.try_buffer(&frames) {
             return [None, None];
         }
         let full = self.take();
-        self.loan = self.borrow(offset % ALIGNMENT);
-        [full, (!self.keep(&frames)).then_some(frames)]
+        self.current = self.acquire(offset % ALIGNMENT);
+        [full, (!self.try_buffer(&frames)).then_some(frames)]
     }
 
     /// While somebody has this, buffers stay for the next file: a fresh one costs more than it saves at first.
-    pub(super) fn buffers(&self) -> Arc<Free> {
+    pub(super) fn buffers(&self) -> Arc<FreeList> {
         Arc::clone(&self.free)
     }
 
     /// What is gathered so far.
     pub(super) fn take(&mut self) -> Option<Bytes> {
-        self.loan.take().map(Bytes::from_owner)
+        self.current.take().map(Bytes::from_owner)
     }
 
     /// Copies frames if there is room for them, and says so.
-    fn keep(&mut self, frames: &[u8]) -> bool {
-        let buffer = self.loan.as_mut().and_then(|loan| loan.buffer.as_mut());
+    fn try_buffer(&mut self, frames: &[u8]) -> bool {
+        let buffer = self
+            .current
+            .as_mut()
+            .and_then(|current| current.buffer.as_mut());
         let buffer = buffer.filter(|buffer| buffer.content().len() + frames.len() <= HUGE_PAGE_LEN);
         buffer.is_some_and(|buffer| buffer.fill(frames).is_empty())
     }
 
-    fn borrow(&self, lead: usize) -> Option<Loan> {
-        let kept = self.free.lock().pop()?;
-        let mut buffer = kept.unwrap_or_else(|| AlignedBuffer::new(HUGE_PAGE_LEN));
+    fn acquire(&self, padding: usize) -> Option<GatherBuffer> {
+        let idle = self.free.lock().pop()?;
+        let mut buffer = idle.unwrap_or_else(|| AlignedBuffer::new(HUGE_PAGE_LEN));
         buffer.clear();
-        buffer.fill(&[0; ALIGNMENT][..lead]);
-        Some(Loan {
+        buffer.fill(&[0; ALIGNMENT][..padding]);
+        Some(GatherBuffer {
             buffer: Some(buffer),
-            lead,
+            padding,
             free: Arc::clone(&self.free),
         })
     }
@@ -127,19 +130,19 @@ mod tests {
     use super::*;
 
     /// What is written for so many frames of a set with twelve data shards.
-    fn writes(buffers: &Buffers, count: u8) -> Vec<Bytes> {
-        let frames: Vec<Bytes> = (0..count).map(|at| vec![at; 87_414].into()).collect();
+    fn writes(buffers: &GatherPool, count: u8) -> Vec<Bytes> {
+        let frames: Vec<Bytes> = (0..count).map(|index| vec![index; 87_414].into()).collect();
         let mut gatherer = buffers.gatherer();
-        let due = frames.iter().flat_map(|frame| gatherer.add(frame.clone()));
-        let mut writes: Vec<Bytes> = due.flatten().collect();
+        let ready = frames.iter().flat_map(|frame| gatherer.add(frame.clone()));
+        let mut writes: Vec<Bytes> = ready.flatten().collect();
         writes.extend(gatherer.take());
         assert!(writes.concat() == frames.concat());
         writes
     }
 
     #[test]
-    fn short_frames_make_few_writes_that_lie_in_memory_as_in_the_file() {
-        let writes = writes(&Buffers::new(6), 64);
+    fn small_frames_become_few_aligned_writes() {
+        let writes = writes(&GatherPool::new(6), 64);
         assert_eq!(writes.len(), 4);
         let mut offset = writes[0].len();
         for write in &writes[1..] {
@@ -149,8 +152,8 @@ mod tests {
     }
 
     #[test]
-    fn without_a_buffer_frames_pass_and_without_a_stage_no_buffer_stays() {
-        let buffers = Buffers::new(6);
+    fn passes_frames_through_when_exhausted_and_frees_unused_pool() {
+        let buffers = GatherPool::new(6);
         let mut unwritten = writes(&buffers, 200);
         assert_eq!(writes(&buffers, 5).len(), 5);
         unwritten.remove(1);

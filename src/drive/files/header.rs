@@ -2,7 +2,7 @@
 
 use types::{DataId, DeploymentId, DriveId};
 
-use crate::contract::{Error, Identity};
+use crate::api::{Error, Identity};
 
 /// Bytes of the header; the frames follow. One block, so that frames stay aligned with the file.
 pub(super) const HEADER_LEN: usize = 4096;
@@ -10,37 +10,37 @@ pub(super) const HEADER_LEN: usize = 4096;
 const MAGIC: [u8; 8] = *b"SARSENSH";
 const FORMAT: u16 = 1;
 const HASH_CONTEXT: &str = "sarsen shard file header v1";
-const HASH_AT: usize = HEADER_LEN - blake3::OUT_LEN;
-const REGISTER_AT: usize = 68;
-const REGISTER_LEN_MAX: usize = HASH_AT - REGISTER_AT;
+const HASH_OFFSET: usize = HEADER_LEN - blake3::OUT_LEN;
+const KEY_OFFSET: usize = 68;
+const MAX_KEY_LEN: usize = HASH_OFFSET - KEY_OFFSET;
 
 /// What a shard file says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct ShardHeader {
     /// The deployment and the drive that wrote it: a copied file is not this drive's.
     pub(super) deployment: DeploymentId,
     pub(super) drive: DriveId,
     /// Whose bytes.
     pub(super) data: DataId,
     /// The register whose row refers to it, or will: hidden.
-    pub(super) register: Vec<u8>,
+    pub(super) record_key: Vec<u8>,
     /// Bytes of frames after the header; the file ends there.
     pub(super) frames_len: u64,
 }
 
-impl Header {
+impl ShardHeader {
     /// The header of a file that `identity` writes.
     pub(super) fn new(
         identity: &Identity,
         data: DataId,
-        register: Vec<u8>,
+        record_key: Vec<u8>,
         frames_len: u64,
     ) -> Self {
         Self {
             deployment: identity.deployment,
             drive: identity.drive,
             data,
-            register,
+            record_key,
             frames_len,
         }
     }
@@ -49,20 +49,20 @@ impl Header {
     /// frames' length (8), register, zeros, hash of all before it (32). Big endian. `None` if the
     /// register is too long to fit, which no legal key makes it.
     pub(super) fn encode(&self) -> Option<[u8; HEADER_LEN]> {
-        let register = &self.register;
-        if register.len() > REGISTER_LEN_MAX {
+        let record_key = &self.record_key;
+        if record_key.len() > MAX_KEY_LEN {
             return None;
         }
         let mut bytes = Vec::with_capacity(HEADER_LEN);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&FORMAT.to_be_bytes());
-        bytes.extend_from_slice(&u16::try_from(register.len()).ok()?.to_be_bytes());
+        bytes.extend_from_slice(&u16::try_from(record_key.len()).ok()?.to_be_bytes());
         bytes.extend_from_slice(&self.deployment.to_bytes());
         bytes.extend_from_slice(&self.drive.to_bytes());
         bytes.extend_from_slice(&self.data.to_bytes());
         bytes.extend_from_slice(&self.frames_len.to_be_bytes());
-        bytes.extend_from_slice(register);
-        bytes.resize(HASH_AT, 0);
+        bytes.extend_from_slice(record_key);
+        bytes.resize(HASH_OFFSET, 0);
         let hash = hash(&bytes);
         bytes.extend_from_slice(hash.as_bytes());
         bytes.try_into().ok()
@@ -70,14 +70,14 @@ impl Header {
 
     /// Reads a block; anything but what [`Header::encode`] made is [`Error::Corrupt`].
     pub(super) fn decode(block: &[u8]) -> Result<Self, Error> {
-        const SHORT: Error = Error::Corrupt("shard file is shorter than its header");
+        const TRUNCATED: Error = Error::Corrupt("shard file is shorter than its header");
         const DAMAGED: Error = Error::Corrupt("shard file header is damaged");
-        let (body, sum) = block.split_at_checked(HASH_AT).ok_or(SHORT)?;
-        let sum: [u8; blake3::OUT_LEN] = sum.try_into().map_err(|_| SHORT)?;
+        let (body, sum) = block.split_at_checked(HASH_OFFSET).ok_or(TRUNCATED)?;
+        let sum: [u8; blake3::OUT_LEN] = sum.try_into().map_err(|_| TRUNCATED)?;
         if hash(body) != sum {
             return Err(DAMAGED);
         }
-        let mut fields = Fields(body);
+        let mut fields = FieldReader(body);
         if fields.take()? != MAGIC {
             return Err(Error::Corrupt("not a shard file"));
         }
@@ -86,26 +86,26 @@ impl Header {
                 "shard file is of a format that this version does not know",
             ));
         }
-        let register_len = usize::from(u16::from_be_bytes(fields.take()?));
+        let key_len = usize::from(u16::from_be_bytes(fields.take()?));
         let deployment = DeploymentId::from_bytes(fields.take()?);
         let drive = DriveId::from_bytes(fields.take()?);
         let data = DataId::from_bytes(fields.take()?);
         let frames_len = u64::from_be_bytes(fields.take()?);
-        let register = fields.0.get(..register_len).ok_or(DAMAGED)?.to_vec();
+        let record_key = fields.0.get(..key_len).ok_or(DAMAGED)?.to_vec();
         Ok(Self {
             deployment,
             drive,
             data,
-            register,
+            record_key,
             frames_len,
         })
     }
 }
 
 /// What is left to read.
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (field, rest) = self
             .0
@@ -127,54 +127,56 @@ mod tests {
     use super::*;
     use crate::files::identity::tests::sample;
 
-    fn header(key: &str) -> Header {
-        let register = key.as_bytes().to_vec();
-        Header::new(
+    fn header(key: &str) -> ShardHeader {
+        let record_key = key.as_bytes().to_vec();
+        ShardHeader::new(
             &sample().identity,
             DataId::from_bytes([3; 16]),
-            register,
+            record_key,
             12_345,
         )
     }
 
     #[test]
-    fn a_header_reads_back_also_for_the_longest_key() {
+    fn round_trips_with_shortest_and_longest_key() {
         for key in ["a", &"k".repeat(1024)] {
             let header = header(key);
-            assert_eq!(Header::decode(&header.encode().unwrap()), Ok(header));
+            assert_eq!(ShardHeader::decode(&header.encode().unwrap()), Ok(header));
         }
     }
 
     #[test]
-    fn no_flipped_or_cut_byte_passes() {
-        let whole = header("a/b").encode().unwrap();
-        for at in 0..whole.len() {
-            let mut flipped = whole;
-            flipped[at] ^= 1 << (at % 8);
+    fn rejects_corrupt_or_truncated_header() {
+        let encoded = header("a/b").encode().unwrap();
+        for pos in 0..encoded.len() {
+            let mut flipped = encoded;
+            flipped[pos] ^= 1 << (pos % 8);
             assert!(
-                matches!(Header::decode(&flipped), Err(Error::Corrupt(_))),
-                "byte {at}"
+                matches!(ShardHeader::decode(&flipped), Err(Error::Corrupt(_))),
+                "byte {pos}"
             );
             assert!(
-                matches!(Header::decode(&whole[..at]), Err(Error::Corrupt(_))),
-                "cut at {at}"
+                matches!(ShardHeader::decode(&encoded[..pos]), Err(Error::Corrupt(_))),
+                "cut at {pos}"
             );
         }
     }
 
     #[test]
-    fn a_sound_hash_does_not_excuse_wrong_content() {
-        let reseal = |at: usize, byte: u8| {
+    fn rejects_invalid_fields_despite_valid_hash() {
+        let decode_modified = |pos: usize, byte: u8| {
             let mut block = header("a").encode().unwrap();
-            block[at] = byte;
-            let sum = hash(&block[..HASH_AT]);
-            block[HASH_AT..].copy_from_slice(sum.as_bytes());
-            Header::decode(&block).unwrap_err()
+            block[pos] = byte;
+            let sum = hash(&block[..HASH_OFFSET]);
+            block[HASH_OFFSET..].copy_from_slice(sum.as_bytes());
+            ShardHeader::decode(&block).unwrap_err()
         };
-        assert_eq!(reseal(0, b'X'), Error::Corrupt("not a shard file"));
-        assert!(matches!(reseal(9, 2), Error::Corrupt(why) if why.contains("format")));
+        assert_eq!(decode_modified(0, b'X'), Error::Corrupt("not a shard file"));
+        assert!(
+            matches!(decode_modified(9, 2), Error::Corrupt(reason) if reason.contains("format"))
+        );
         assert_eq!(
-            reseal(10, 0xff),
+            decode_modified(10, 0xff),
             Error::Corrupt("shard file header is damaged")
         );
     }

@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, DriveId, Geometry};
 
-use crate::contract::Identity;
-use crate::sealing::{Keys, MAC_LEN, Secret, is_all_sealed};
+use crate::api::Identity;
+use crate::encryption::{DriveKeys, MAC_LEN, Secret, requires_encryption};
 
 /// The file's name in the root of a drive. Its presence makes a directory a drive.
 pub(super) const FILE_NAME: &str = "sarsen.json";
 /// No legal file is longer.
-pub(super) const LEN_MAX: usize = 4096;
+pub(super) const MAX_LEN: usize = 4096;
 
 /// Why a file is refused whose bytes are not as they were written.
 pub(super) const DAMAGED: &str = "sarsen.json is damaged";
@@ -22,7 +22,7 @@ const END: &str = "\"\n}\n";
 
 /// What a formatted drive says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Formatted {
+pub struct DriveFormat {
     /// Who it is.
     pub identity: Identity,
     /// The default code of its set when it was formatted; also says how many drives the set has.
@@ -31,13 +31,13 @@ pub struct Formatted {
     /// its mount the path leads to another disk.
     pub mounted: bool,
     /// What tells the secret that it is sealed with; none in format 1, which is not sealed.
-    pub check: Option<[u8; MAC_LEN]>,
+    pub key_check: Option<[u8; MAC_LEN]>,
 }
 
 /// The fields of the file, in the order in which they are written.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+struct IdentityJson {
     format: u32,
     deployment: String,
     drive: String,
@@ -53,11 +53,11 @@ struct Document {
 
 /// The one field that every format has.
 #[derive(Deserialize)]
-struct AnyFormat {
+struct VersionOnly {
     format: u32,
 }
 
-impl Formatted {
+impl DriveFormat {
     /// Whether this is the only drive of its erasure set. No other drive can heal it, so it keeps
     /// its metadata redundantly (decision 0034).
     pub fn is_standalone(&self) -> bool {
@@ -65,29 +65,29 @@ impl Formatted {
     }
 
     /// Whether the drive is sealed with this secret.
-    pub fn is_sealed_with(&self, secret: &Secret) -> bool {
-        self.check == Some(secret.check(&self.identity))
+    pub fn is_encrypted_with(&self, secret: &Secret) -> bool {
+        self.key_check == Some(secret.key_check_value(&self.identity))
     }
 
     /// Its keys, unless it is sealed with another secret.
-    pub(crate) fn keys(&self, secret: &Secret) -> Option<Keys> {
-        let keys = Keys::new(&self.identity, self.check.map(|_| secret));
-        (self.check.is_none() || self.is_sealed_with(secret)).then_some(keys)
+    pub(crate) fn keys(&self, secret: &Secret) -> Option<DriveKeys> {
+        let keys = DriveKeys::new(&self.identity, self.key_check.map(|_| secret));
+        (self.key_check.is_none() || self.is_encrypted_with(secret)).then_some(keys)
     }
 
     /// The bytes of the file: JSON whose last field is a keyed blake3 hash of all bytes before it.
     pub(super) fn render(&self) -> String {
-        let document = Document {
-            format: FORMATS[usize::from(self.check.is_some())],
+        let document = IdentityJson {
+            format: FORMATS[usize::from(self.key_check.is_some())],
             deployment: self.identity.deployment.to_string(),
             drive: self.identity.drive.to_string(),
             pool: self.identity.pool,
             set: self.identity.set,
-            place: self.identity.place,
+            place: self.identity.drive_index,
             data: self.geometry.data() as u8,
             parity: self.geometry.parity() as u8,
             mounted: self.mounted,
-            check: (self.check).map(|check| format!("{:032x}", u128::from_be_bytes(check))),
+            check: (self.key_check).map(|check| format!("{:032x}", u128::from_be_bytes(check))),
         };
         let json = serde_json::to_string_pretty(&document).expect("plain fields always serialise");
         let body = json.strip_suffix("\n}").unwrap_or(&json);
@@ -102,14 +102,14 @@ impl Formatted {
             return Err(DAMAGED);
         }
         let json = format!("{body}\n}}");
-        let any: AnyFormat =
+        let version: VersionOnly =
             serde_json::from_str(&json).map_err(|_| "sarsen.json names no format")?;
-        if !FORMATS.contains(&any.format) {
+        if !FORMATS.contains(&version.format) {
             return Err("sarsen.json is of a format that this version does not know");
         }
         let document = serde_json::from_str(&json).map_err(|_| "sarsen.json has wrong fields")?;
         let formatted = Self::from_document(&document).ok_or("sarsen.json has wrong values")?;
-        if formatted.check.is_none() && is_all_sealed(formatted.identity.deployment) {
+        if formatted.key_check.is_none() && requires_encryption(formatted.identity.deployment) {
             return Err(
                 "sarsen.json says that it is not sealed, and all drives of its deployment are",
             );
@@ -121,22 +121,22 @@ impl Formatted {
         Ok(formatted)
     }
 
-    fn from_document(document: &Document) -> Option<Self> {
+    fn from_document(document: &IdentityJson) -> Option<Self> {
         let geometry = Geometry::new(document.data, document.parity).ok()?;
         let identity = Identity {
             deployment: DeploymentId::parse(&document.deployment).ok()?,
             drive: DriveId::parse(&document.drive).ok()?,
             pool: document.pool,
             set: document.set,
-            place: document.place,
+            drive_index: document.place,
         };
         let check = document.check.as_ref();
         let check = check.map(|check| u128::from_str_radix(check, 16).map(u128::to_be_bytes));
-        (usize::from(identity.place) < geometry.drives()).then_some(Self {
+        (usize::from(identity.drive_index) < geometry.drives()).then_some(Self {
             identity,
             geometry,
             mounted: document.mounted,
-            check: check.transpose().ok()?,
+            key_check: check.transpose().ok()?,
         })
     }
 }
@@ -154,19 +154,19 @@ pub(super) mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::encryption::tests::secret;
     use crate::files::{FormatError, format};
-    use crate::sealing::tests::secret;
 
-    pub(in crate::files) fn sample() -> Formatted {
+    pub(in crate::files) fn sample() -> DriveFormat {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([0xde; 16]),
             drive: DriveId::from_bytes([0xd1; 16]),
             pool: 0,
             set: 1,
-            place: 3,
+            drive_index: 3,
         };
-        Formatted {
-            check: Some(secret().check(&identity)),
+        DriveFormat {
+            key_check: Some(secret().key_check_value(&identity)),
             identity,
             geometry: Geometry::new(2, 2).unwrap(),
             mounted: false,
@@ -174,28 +174,28 @@ pub(super) mod tests {
     }
 
     /// Makes a directory the drive of [`sample`].
-    pub(in crate::files) fn format_at(path: &Path) -> Result<Formatted, FormatError> {
+    pub(in crate::files) fn format_at(path: &Path) -> Result<DriveFormat, FormatError> {
         format(path, &sample().identity, sample().geometry, &secret(), None)
     }
 
     #[test]
-    fn an_identity_reads_back() {
+    fn identity_round_trips() {
         for mounted in [false, true] {
-            let formatted = Formatted {
+            let formatted = DriveFormat {
                 mounted,
                 ..sample()
             };
             assert_eq!(
-                Formatted::parse(formatted.render().as_bytes()),
+                DriveFormat::parse(formatted.render().as_bytes()),
                 Ok(formatted)
             );
         }
     }
 
     #[test]
-    fn the_file_is_the_same_for_ever() {
-        let first = Formatted {
-            check: None,
+    fn both_formats_match_fixtures() {
+        let first = DriveFormat {
+            key_check: None,
             ..sample()
         };
         for (golden, formatted) in [
@@ -203,46 +203,49 @@ pub(super) mod tests {
             (include_str!("fixtures/sarsen-2.json"), sample()),
         ] {
             assert_eq!(formatted.render(), golden);
-            assert_eq!(Formatted::parse(golden.as_bytes()), Ok(formatted));
+            assert_eq!(DriveFormat::parse(golden.as_bytes()), Ok(formatted));
         }
     }
 
     #[test]
-    fn no_drive_of_a_new_deployment_passes_for_one_that_is_not_sealed() {
+    fn rejects_unencrypted_drive_in_encrypted_deployment() {
         let mut forged = sample();
-        forged.identity.deployment = crate::new_deployment([1; 10]);
-        assert!(Formatted::parse(forged.render().as_bytes()).is_ok());
-        forged.check = None;
-        let refused = Formatted::parse(forged.render().as_bytes());
-        assert!(refused.unwrap_err().contains("not sealed"));
+        forged.identity.deployment = crate::new_deployment_id([1; 10]);
+        assert!(DriveFormat::parse(forged.render().as_bytes()).is_ok());
+        forged.key_check = None;
+        let result = DriveFormat::parse(forged.render().as_bytes());
+        assert!(result.unwrap_err().contains("not sealed"));
     }
 
     #[test]
-    fn no_flipped_cut_or_added_byte_passes() {
-        let whole = sample().render().into_bytes();
-        for at in 0..whole.len() {
+    fn rejects_corrupt_truncated_or_extended_file() {
+        let encoded = sample().render().into_bytes();
+        for pos in 0..encoded.len() {
             for bit in 0..8 {
-                let mut flipped = whole.clone();
-                flipped[at] ^= 1 << bit;
+                let mut flipped = encoded.clone();
+                flipped[pos] ^= 1 << bit;
                 assert!(
-                    Formatted::parse(&flipped).is_err(),
-                    "bit {bit} of byte {at}"
+                    DriveFormat::parse(&flipped).is_err(),
+                    "bit {bit} of byte {pos}"
                 );
             }
-            assert!(Formatted::parse(&whole[..at]).is_err(), "cut at {at}");
+            assert!(DriveFormat::parse(&encoded[..pos]).is_err(), "cut at {pos}");
         }
         for extra in [&b" "[..], b"\n", b"\0", b"{}"] {
-            assert!(Formatted::parse(&[&whole[..], extra].concat()).is_err());
+            assert!(DriveFormat::parse(&[&encoded[..], extra].concat()).is_err());
         }
     }
 
     #[test]
-    fn a_sound_checksum_does_not_excuse_wrong_content() {
-        let sealed = |body: &str| format!("{body}{CHECKSUM_FIELD}{}{END}", checksum(body));
+    fn rejects_invalid_content_despite_valid_checksum() {
+        let with_checksum = |body: &str| format!("{body}{CHECKSUM_FIELD}{}{END}", checksum(body));
         let body = sample().render();
         let body = body.rsplit_once(CHECKSUM_FIELD).unwrap().0;
-        assert_eq!(Formatted::parse(sealed(body).as_bytes()), Ok(sample()));
-        let wrong = [
+        assert_eq!(
+            DriveFormat::parse(with_checksum(body).as_bytes()),
+            Ok(sample())
+        );
+        let cases = [
             (
                 "\"format\": 2",
                 "\"format\": 1",
@@ -277,10 +280,10 @@ pub(super) mod tests {
             ),
             ("\"set\": 1", "\"set\": -1", "sarsen.json has wrong fields"),
         ];
-        for (from, to, why) in wrong {
+        for (from, to, reason) in cases {
             assert_eq!(
-                Formatted::parse(sealed(&body.replace(from, to)).as_bytes()),
-                Err(why)
+                DriveFormat::parse(with_checksum(&body.replace(from, to)).as_bytes()),
+                Err(reason)
             );
         }
     }

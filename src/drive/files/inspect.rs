@@ -9,9 +9,9 @@ use rustix::fs::{AtFlags, Mode, OFlags, StatVfsMountFlags, StatxAttributes, Stat
 use rustix::io::Errno;
 use types::BucketName;
 
-use super::entries;
-use super::identity::{self, Formatted};
-use super::note::is_note;
+use super::bootstrap_file::is_bootstrap_file;
+use super::fs_util;
+use super::identity::{self, DriveFormat};
 use crate::AUDIT_QUEUES;
 
 /// The directories of a drive.
@@ -21,20 +21,20 @@ pub(super) const TMP: &str = "tmp";
 /// How many directories `tmp/` has.
 pub(super) const TMP_FAN_OUT: u8 = 16;
 /// The identity while it is being written.
-pub(super) const IDENTITY_NEW: &str = "sarsen.json.new";
+pub(super) const IDENTITY_TEMP: &str = "sarsen.json.new";
 /// The probe's files in `tmp/` begin so.
 pub(super) const PROBE_PREFIX: &str = "probe-";
 
 /// What [`inspect`] found at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum PathState {
     /// A drive in good order.
-    Formatted(Formatted),
+    Formatted(DriveFormat),
     /// A drive that can be read but not written.
-    ReadOnly(Formatted),
+    ReadOnly(DriveFormat),
     /// A drive that was a mount of its own when it was formatted and is not one now: the rest of
     /// it, or a copy, on another disk. To be left alone.
-    Unmounted(Formatted),
+    Unmounted(DriveFormat),
     /// A directory that may be formatted. `mounted` says whether it is a mount of its own: if
     /// the drives beside it are and it is not, then its mount is missing.
     Empty {
@@ -55,7 +55,7 @@ pub enum Found {
     Unreadable(Errno),
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for PathState {
     /// One line for an operator, to be put after the path.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -78,7 +78,7 @@ impl fmt::Display for Found {
             Self::Foreign { entry } => {
                 write!(f, "not empty and not a drive of sarsen: it holds {entry:?}")
             }
-            Self::Damaged(why) => f.write_str(why),
+            Self::Damaged(reason) => f.write_str(reason),
             Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
         }
     }
@@ -86,185 +86,199 @@ impl fmt::Display for Found {
 
 /// A drive's root and identity file, held open.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct RootHandles {
     pub(super) root: OwnedFd,
     /// Locked while the file is replaced by a repair.
     pub(super) identity_file: Mutex<OwnedFd>,
 }
 
 /// Says what is at `path`. Never writes. May block as long as the disk does.
-pub fn inspect(path: &Path) -> Found {
+pub fn inspect(path: &Path) -> PathState {
     examine(path).0
 }
 
 /// What a drive would be without its identity, if it was formatted and never opened: [`Found::Empty`]. Reads only.
-pub fn inspect_unused(path: &Path) -> Option<Found> {
-    unused(&open_root(path).ok()?)
+pub fn inspect_unused(path: &Path) -> Option<PathState> {
+    examine_unused(&open_root(path).ok()?)
 }
 
-pub(super) fn unused(root: &OwnedFd) -> Option<Found> {
-    let mut names = entries::names(root).ok()?;
-    let at = names.iter().position(|name| name == identity::FILE_NAME)?;
-    names.remove(at);
-    let found = examine_unnamed(root, names, is_mount(root).ok()?).ok()?;
-    matches!(found, Found::Empty { .. }).then_some(found)
+pub(super) fn examine_unused(root: &OwnedFd) -> Option<PathState> {
+    let mut names = fs_util::list_names(root).ok()?;
+    let index = names.iter().position(|name| name == identity::FILE_NAME)?;
+    names.remove(index);
+    let state = examine_unformatted(root, names, is_mount(root).ok()?).ok()?;
+    matches!(state, PathState::Empty { .. }).then_some(state)
 }
 
 /// [`inspect`], with the open files where there is an identity that reads well.
-pub(super) fn examine(path: &Path) -> (Found, Option<Held>) {
+pub(super) fn examine(path: &Path) -> (PathState, Option<RootHandles>) {
     let root = match open_root(path) {
         Ok(root) => root,
-        Err(found) => return (found, None),
+        Err(state) => return (state, None),
     };
     match examine_root(&root) {
-        Ok((found, Some(identity_file))) => (
-            found,
-            Some(Held {
+        Ok((state, Some(identity_file))) => (
+            state,
+            Some(RootHandles {
                 root,
                 identity_file: Mutex::new(identity_file),
             }),
         ),
-        Ok((found, None)) => (found, None),
-        Err(errno) => (Found::Unreadable(errno), None),
+        Ok((state, None)) => (state, None),
+        Err(errno) => (PathState::Unreadable(errno), None),
     }
 }
 
 /// Opens the directory at `path`. The path itself may lead through symlinks: it is the
 /// operator's; nothing below it may.
-pub(super) fn open_root(path: &Path) -> Result<OwnedFd, Found> {
+pub(super) fn open_root(path: &Path) -> Result<OwnedFd, PathState> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| match errno {
-        Errno::NOENT => Found::Missing,
-        Errno::NOTDIR => Found::Foreign {
+        Errno::NOENT => PathState::Missing,
+        Errno::NOTDIR => PathState::Foreign {
             entry: String::new(),
         },
-        other => Found::Unreadable(other),
+        other => PathState::Unreadable(other),
     })
 }
 
 /// What is in an open directory, and its identity file if that reads well.
-pub(super) fn examine_root(root: &OwnedFd) -> Result<(Found, Option<OwnedFd>), Errno> {
+pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>), Errno> {
     let mounted = is_mount(root)?;
-    let identity_file = match entries::open_file(root, identity::FILE_NAME) {
+    let identity_file = match fs_util::open_file(root, identity::FILE_NAME) {
         Ok(file) => file,
         Err(Errno::NOENT) => {
-            return Ok((examine_unnamed(root, entries::names(root)?, mounted)?, None));
+            return Ok((
+                examine_unformatted(root, fs_util::list_names(root)?, mounted)?,
+                None,
+            ));
         }
-        Err(Errno::LOOP) => return Ok((Found::Damaged("sarsen.json is not a plain file"), None)),
+        Err(Errno::LOOP) => {
+            return Ok((PathState::Damaged("sarsen.json is not a plain file"), None));
+        }
         Err(errno) => return Err(errno),
     };
-    let bytes = entries::read_up_to(&identity_file, 0, identity::LEN_MAX + 1);
-    let parsed = match bytes.map(|bytes| Formatted::parse(&bytes)) {
-        Err(errno) => Ok(copy_of_identity(root).ok_or(errno)?),
-        Ok(Err(identity::DAMAGED)) => copy_of_identity(root).ok_or(identity::DAMAGED),
+    let bytes = fs_util::read_up_to(&identity_file, 0, identity::MAX_LEN + 1);
+    let parsed = match bytes.map(|bytes| DriveFormat::parse(&bytes)) {
+        Err(errno) => Ok(read_identity_copy(root).ok_or(errno)?),
+        Ok(Err(identity::DAMAGED)) => read_identity_copy(root).ok_or(identity::DAMAGED),
         Ok(parsed) => parsed,
     };
-    let found = match parsed {
-        Err(why) => return Ok((Found::Damaged(why), None)),
-        Ok(formatted) if formatted.mounted && !mounted => Found::Unmounted(formatted),
-        Ok(formatted) if is_read_only(root)? || syncs_nothing(root) => Found::ReadOnly(formatted),
-        Ok(formatted) => Found::Formatted(formatted),
+    let state = match parsed {
+        Err(reason) => return Ok((PathState::Damaged(reason), None)),
+        Ok(formatted) if formatted.mounted && !mounted => PathState::Unmounted(formatted),
+        Ok(formatted) if is_read_only(root)? || rejects_sync(root) => {
+            PathState::ReadOnly(formatted)
+        }
+        Ok(formatted) => PathState::Formatted(formatted),
     };
-    Ok((found, Some(identity_file)))
+    Ok((state, Some(identity_file)))
 }
 
 /// What the copy of the identity says, where that itself is damaged.
-fn copy_of_identity(root: &OwnedFd) -> Option<Formatted> {
-    let index = entries::open_directory(root, INDEX).ok()?;
-    let file = entries::open_file(&index, identity::FILE_NAME).ok()?;
-    let bytes = entries::read_up_to(&file, 0, identity::LEN_MAX + 1).ok()?;
-    Formatted::parse(&bytes).ok()
+fn read_identity_copy(root: &OwnedFd) -> Option<DriveFormat> {
+    let index = fs_util::open_directory(root, INDEX).ok()?;
+    let file = fs_util::open_file(&index, identity::FILE_NAME).ok()?;
+    let bytes = fs_util::read_up_to(&file, 0, identity::MAX_LEN + 1).ok()?;
+    DriveFormat::parse(&bytes).ok()
 }
 
 /// The names of the empty directories at `path` that somebody made to get buckets. Never writes.
-pub fn premade_buckets(path: &Path) -> Vec<String> {
+pub fn precreated_buckets(path: &Path) -> Vec<String> {
     let Ok(root) = open_root(path) else {
         return Vec::new();
     };
-    let mut names = entries::names(&root).unwrap_or_default();
-    names.retain(|name| is_premade_bucket(&root, name));
+    let mut names = fs_util::list_names(&root).unwrap_or_default();
+    names.retain(|name| is_precreated_bucket(&root, name));
     names
 }
 
 /// Not a mount: that is another drive, or somebody will look for files there.
-fn is_premade_bucket(root: &OwnedFd, name: &str) -> bool {
-    let is_bare = |it: OwnedFd| is_mount(&it) == Ok(false) && entries::is_empty(&it);
+fn is_precreated_bucket(root: &OwnedFd, name: &str) -> bool {
+    let is_empty_dir = |it: OwnedFd| is_mount(&it) == Ok(false) && fs_util::is_empty(&it);
     ![INDEX, SHARDS, TMP, AUDIT_QUEUES].contains(&name)
         && BucketName::parse(name).is_ok()
-        && entries::open_directory(root, name).is_ok_and(is_bare)
+        && fs_util::open_directory(root, name).is_ok_and(is_empty_dir)
 }
 
 /// A directory without identity: empty but for what an interrupted formatting leaves and for buckets to be, or not ours.
-fn examine_unnamed(root: &OwnedFd, mut names: Vec<String>, mounted: bool) -> Result<Found, Errno> {
+fn examine_unformatted(
+    root: &OwnedFd,
+    mut names: Vec<String>,
+    mounted: bool,
+) -> Result<PathState, Errno> {
     names.sort_unstable();
-    let all_ours = [INDEX, SHARDS, TMP]
+    let has_drive_layout = [INDEX, SHARDS, TMP]
         .iter()
-        .all(|ours| names.iter().any(|name| name == ours));
+        .all(|expected| names.iter().any(|name| name == expected));
     for entry in names {
-        let bare = match entry.as_str() {
-            "lost+found" | AUDIT_QUEUES | IDENTITY_NEW => true,
+        let ignorable = match entry.as_str() {
+            "lost+found" | AUDIT_QUEUES | IDENTITY_TEMP => true,
             // They keep a directory in a repository, or come of looking at it.
             ".gitkeep" | ".keep" | ".gitignore" | ".DS_Store" => true,
-            note if is_note(note) => true,
-            INDEX => holds_only(root, INDEX, |_, _| false)?,
-            SHARDS => holds_only(root, SHARDS, |shards, name| is_bare(shards, name, 2))?,
-            TMP => holds_only(root, TMP, |tmp, name| {
-                name.to_ascii_lowercase().starts_with(PROBE_PREFIX) || is_bare(tmp, name, 1)
+            file if is_bootstrap_file(file) => true,
+            INDEX => contains_only(root, INDEX, |_, _| false)?,
+            SHARDS => contains_only(root, SHARDS, |shards, name| {
+                is_empty_fan_out(shards, name, 2)
             })?,
-            name if is_premade_bucket(root, name) => true,
-            _ => return Ok(Found::Foreign { entry }),
+            TMP => contains_only(root, TMP, |tmp, name| {
+                name.to_ascii_lowercase().starts_with(PROBE_PREFIX)
+                    || is_empty_fan_out(tmp, name, 1)
+            })?,
+            name if is_precreated_bucket(root, name) => true,
+            _ => return Ok(PathState::Foreign { entry }),
         };
-        if !bare && all_ours {
-            return Ok(Found::Damaged(
+        if !ignorable && has_drive_layout {
+            return Ok(PathState::Damaged(
                 "sarsen.json is missing from a drive that holds data; copy it from index/",
             ));
         }
-        if !bare {
-            return Ok(Found::Foreign { entry });
+        if !ignorable {
+            return Ok(PathState::Foreign { entry });
         }
     }
-    Ok(Found::Empty { mounted })
+    Ok(PathState::Empty { mounted })
 }
 
 /// Whether `name` is a directory in which `allowed` holds for every entry.
-fn holds_only(
-    at: impl AsFd,
+fn contains_only(
+    parent: impl AsFd,
     name: &str,
     allowed: impl Fn(&OwnedFd, &str) -> bool,
 ) -> Result<bool, Errno> {
-    let directory = match entries::open_directory(at, name) {
+    let directory = match fs_util::open_directory(parent, name) {
         Err(Errno::LOOP | Errno::NOTDIR) => return Ok(false),
         opened => opened?,
     };
-    Ok(entries::names(&directory)?
+    Ok(fs_util::list_names(&directory)?
         .iter()
         .all(|entry| allowed(&directory, entry)))
 }
 
 /// Whether `name` is one of the directories over which files are fanned out, and empty.
-fn is_bare(at: &OwnedFd, name: &str, digits: usize) -> bool {
-    name.len() == digits && holds_only(at, name, |_, _| false).unwrap_or(false)
+fn is_empty_fan_out(parent: &OwnedFd, name: &str, digits: usize) -> bool {
+    name.len() == digits && contains_only(parent, name, |_, _| false).unwrap_or(false)
 }
 
 /// Whether a directory is the root of a mount, bind mounts included where the kernel tells.
 pub(super) fn is_mount(root: &OwnedFd) -> Result<bool, Errno> {
-    let known = rustix::fs::statx(root, "", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS);
-    if let Ok(known) = known
-        && known
+    let statx = rustix::fs::statx(root, "", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS);
+    if let Ok(statx) = statx
+        && statx
             .stx_attributes_mask
             .contains(StatxAttributes::MOUNT_ROOT)
     {
-        return Ok(known.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+        return Ok(statx.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
     }
-    let own = rustix::fs::fstat(root)?;
+    let stat = rustix::fs::fstat(root)?;
     let parent = rustix::fs::statat(root, "..", AtFlags::empty())?;
     // `/` is its own parent.
-    Ok(own.st_dev != parent.st_dev || own.st_ino == parent.st_ino)
+    Ok(stat.st_dev != parent.st_dev || stat.st_ino == parent.st_ino)
 }
 
 /// Whether the file system takes no writes since it found itself damaged: ext4 does not then say so among
 /// its flags.
-fn syncs_nothing(root: impl AsFd) -> bool {
+fn rejects_sync(root: impl AsFd) -> bool {
     rustix::fs::fsync(root) == Err(Errno::ROFS)
 }
 

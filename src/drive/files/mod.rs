@@ -3,10 +3,11 @@
 //! Knows names, bytes and syncs; nothing of rows, registers' meaning, or erasure codes.
 
 mod aligned;
+mod bootstrap_file;
+mod buffer_pool;
 mod directories;
-mod entries;
 mod format;
-mod frames;
+mod fs_util;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod gather;
@@ -15,38 +16,37 @@ mod identity;
 mod inspect;
 #[cfg(test)]
 mod mount_tests;
-#[cfg(test)]
-mod mounted;
-mod note;
 mod open_files;
 mod probe;
 mod root;
-#[cfg(test)]
-mod scratch;
 mod shards;
 #[cfg(test)]
 mod shards_tests;
 mod speed;
-mod stages;
-#[cfg(test)]
-mod stages_tests;
 mod staging;
+mod staging_queue;
+#[cfg(test)]
+mod staging_queue_tests;
 mod syncs;
+#[cfg(test)]
+mod temp_dir;
+#[cfg(test)]
+mod test_mount;
 mod walk;
 mod workers;
 
+pub use bootstrap_file::BootstrapFile;
 pub use format::{FormatError, format, unformat};
-pub use identity::Formatted;
-pub use inspect::{Found, inspect, inspect_unused, premade_buckets};
-pub use note::Note;
-pub use speed::measure;
+pub use identity::DriveFormat;
+pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
+pub use speed::measure_speed;
 
+pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
+pub(crate) use shards::{MAX_OPEN_FILES, Published, ShardFiles};
+pub(crate) use staging_queue::StagingQueue;
 #[cfg(test)]
-pub(crate) use mounted::Mounted;
-pub(crate) use root::{Access, Root, Space};
+pub(crate) use temp_dir::TempDir;
 #[cfg(test)]
-pub(crate) use scratch::Scratch;
-pub(crate) use shards::{OPEN_FILES_MAX, Published, ShardFiles};
-pub(crate) use stages::Stages;
-pub(crate) use walk::{Walk, Walked};
+pub(crate) use test_mount::TestMount;
+pub(crate) use walk::{ShardFileEntry, ShardFileIter};
 pub(crate) use workers::Workers;

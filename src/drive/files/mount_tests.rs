@@ -5,56 +5,59 @@ use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
 use super::identity::tests::{format_at, sample};
-use super::mounted::{Mounted, run};
-use super::{Access, Found, Root, Scratch, ShardFiles, inspect};
-use crate::contract::Error;
-use crate::register::Register;
-use crate::sealing::tests::keys;
+use super::test_mount::{TestMount, run};
+use super::{DriveRoot, MountMode, PathState, ShardFiles, TempDir, inspect};
+use crate::api::Error;
+use crate::encryption::tests::keys;
+use crate::record_key::RecordKey;
 
 /// The size of the file systems.
 const SIZE: &str = "2m";
 
-fn register() -> Register {
-    Register::object(BucketId::from_u64(1), &ObjectKey::parse("a").unwrap())
+fn test_key() -> RecordKey {
+    RecordKey::object(BucketId::from_u64(1), &ObjectKey::parse("a").unwrap())
 }
 
 #[test]
-fn a_mount_is_told_from_the_directory_below_it() {
-    let Some(mounted) = Mounted::new(SIZE) else {
+fn distinguishes_mount_from_underlying_directory() {
+    let Some(mounted) = TestMount::new(SIZE) else {
         return;
     };
-    assert_eq!(inspect(mounted.path()), Found::Empty { mounted: true });
+    assert_eq!(inspect(mounted.path()), PathState::Empty { mounted: true });
     let formatted = format_at(mounted.path()).unwrap();
     assert!(formatted.mounted);
-    assert_eq!(inspect(mounted.path()), Found::Formatted(formatted.clone()));
-    let copy = Scratch::new();
+    assert_eq!(
+        inspect(mounted.path()),
+        PathState::Formatted(formatted.clone())
+    );
+    let copy = TempDir::new();
     std::fs::copy(
         mounted.path().join("sarsen.json"),
         copy.path().join("sarsen.json"),
     )
     .unwrap();
-    assert_eq!(inspect(copy.path()), Found::Unmounted(formatted));
+    assert_eq!(inspect(copy.path()), PathState::Unmounted(formatted));
 
-    let root = Root::open(mounted.path(), &sample().identity).unwrap();
+    let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
     mounted.unmount();
     assert!(
-        matches!(root.still_itself(), Err(Error::Offline(_))),
+        matches!(root.check_attached(), Err(Error::Offline(_))),
         "the path leads elsewhere"
     );
-    assert_eq!(inspect(mounted.path()), Found::Empty { mounted: false });
+    assert_eq!(inspect(mounted.path()), PathState::Empty { mounted: false });
 }
 
 #[test]
-fn a_full_drive_is_full_and_keeps_no_partial_file() {
-    let Some(mounted) = Mounted::new(SIZE) else {
+fn full_disk_fails_write_and_leaves_no_partial_file() {
+    let Some(mounted) = TestMount::new(SIZE) else {
         return;
     };
     format_at(mounted.path()).unwrap();
-    let root = Root::open(mounted.path(), &sample().identity).unwrap();
+    let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
     let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     let mut buffer = AlignedBuffer::new(64 * 1024);
     let mut file = files
-        .create(DataId::from_bytes([1; 16]), &register())
+        .create(DataId::from_bytes([1; 16]), &test_key())
         .unwrap();
     let frames = [Bytes::from(vec![7; 100_000])];
     let error = loop {
@@ -65,21 +68,21 @@ fn a_full_drive_is_full_and_keeps_no_partial_file() {
     assert_eq!(error, Error::Full);
     assert_eq!(root.space().unwrap().free, 0);
     drop(file);
-    assert_eq!(mounted.scratch().tmp_files(), 0);
+    assert_eq!(mounted.dir().staged_file_count(), 0);
     assert!(!files.sync_failed());
 }
 
 #[test]
-fn a_drive_mounted_read_only_opens_and_serves_reads() {
-    let Some(mounted) = Mounted::new(SIZE) else {
+fn read_only_mount_serves_reads() {
+    let Some(mounted) = TestMount::new(SIZE) else {
         return;
     };
     let formatted = format_at(mounted.path()).unwrap();
     let data = DataId::from_bytes([1; 16]);
     {
-        let root = Root::open(mounted.path(), &sample().identity).unwrap();
+        let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
         let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
-        let file = files.create(data, &register()).unwrap();
+        let file = files.create(data, &test_key()).unwrap();
         files
             .finish(
                 file,
@@ -92,16 +95,16 @@ fn a_drive_mounted_read_only_opens_and_serves_reads() {
             .unwrap();
     }
     assert!(run("mount", &["-o", "remount,ro"], mounted.path()));
-    assert_eq!(inspect(mounted.path()), Found::ReadOnly(formatted));
-    let root = Root::open(mounted.path(), &sample().identity).unwrap();
+    assert_eq!(inspect(mounted.path()), PathState::ReadOnly(formatted));
+    let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
     assert_eq!(
         (root.access(), root.is_read_only()),
-        (Access::ReadOnly, Ok(true))
+        (MountMode::ReadOnly, Ok(true))
     );
     let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     assert_eq!(files.read(data, 1, 0, 6).unwrap(), "frames");
     assert_eq!(
-        files.create(data, &register()).unwrap_err(),
+        files.create(data, &test_key()).unwrap_err(),
         Error::ReadOnly
     );
     assert_eq!(files.remove(data, 1), Err(Error::ReadOnly));

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use types::DataId;
 
 /// Which file of a drive.
-pub(super) type FileName = (DataId, u32);
+pub(super) type ShardFileId = (DataId, u32);
 
 /// A shard file whose header was found good.
 #[derive(Debug)]
@@ -22,68 +22,68 @@ pub(super) struct OpenFile {
 /// The files read last, at most `capacity` of them. None is kept for longer than `age_max`: then
 /// its header is looked at again, which nothing else would do on a file that is never closed.
 #[derive(Debug)]
-pub(super) struct OpenFiles {
+pub(super) struct OpenFileCache {
     capacity: usize,
-    age_max: Duration,
+    max_age: Duration,
     table: Mutex<Table>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    files: HashMap<FileName, Kept>,
-    uses: u64,
+    files: HashMap<ShardFileId, CacheEntry>,
+    clock: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
-    used: u64,
-    since: Instant,
+struct CacheEntry {
+    last_used: u64,
+    opened_at: Instant,
     file: Arc<OpenFile>,
 }
 
-impl OpenFiles {
-    pub(super) fn new(capacity: usize, age_max: Duration) -> Self {
+impl OpenFileCache {
+    pub(super) fn new(capacity: usize, max_age: Duration) -> Self {
         Self {
             capacity,
-            age_max,
+            max_age,
             table: Mutex::default(),
         }
     }
 
-    pub(super) fn find(&self, name: FileName) -> Option<Arc<OpenFile>> {
+    pub(super) fn get(&self, id: ShardFileId) -> Option<Arc<OpenFile>> {
         let table = &mut *self.table.lock();
-        table.uses += 1;
-        let kept = table.files.get_mut(&name)?;
-        if kept.since.elapsed() > self.age_max {
-            table.files.remove(&name);
+        table.clock += 1;
+        let entry = table.files.get_mut(&id)?;
+        if entry.opened_at.elapsed() > self.max_age {
+            table.files.remove(&id);
             return None;
         }
-        kept.used = table.uses;
-        Some(Arc::clone(&kept.file))
+        entry.last_used = table.clock;
+        Some(Arc::clone(&entry.file))
     }
 
     /// Keeps a file open; the one that was used longest ago makes room.
-    pub(super) fn keep(&self, name: FileName, file: Arc<OpenFile>) {
+    pub(super) fn insert(&self, id: ShardFileId, file: Arc<OpenFile>) {
         let table = &mut *self.table.lock();
-        table.uses += 1;
-        if table.files.len() >= self.capacity && !table.files.contains_key(&name) {
+        table.clock += 1;
+        if table.files.len() >= self.capacity && !table.files.contains_key(&id) {
             let oldest = table
                 .files
                 .iter()
-                .min_by_key(|(_, kept)| kept.used)
-                .map(|(name, _)| *name);
+                .min_by_key(|(_, entry)| entry.last_used)
+                .map(|(id, _)| *id);
             oldest.and_then(|oldest| table.files.remove(&oldest));
         }
-        let kept = Kept {
-            used: table.uses,
-            since: Instant::now(),
+        let entry = CacheEntry {
+            last_used: table.clock,
+            opened_at: Instant::now(),
             file,
         };
-        table.files.insert(name, kept);
+        table.files.insert(id, entry);
     }
 
-    pub(super) fn forget(&self, name: FileName) {
-        self.table.lock().files.remove(&name);
+    pub(super) fn remove(&self, id: ShardFileId) {
+        self.table.lock().files.remove(&id);
     }
 
     /// Closes all that nobody is reading.
@@ -96,7 +96,7 @@ impl OpenFiles {
 mod tests {
     use super::*;
 
-    fn name(number: u8) -> FileName {
+    fn file_id(number: u8) -> ShardFileId {
         (DataId::from_bytes([number; 16]), 1)
     }
 
@@ -109,25 +109,25 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_looked_at_again_after_a_while_however_often_it_is_read() {
-        let files = OpenFiles::new(2, Duration::ZERO);
-        files.keep(name(1), open());
+    fn entry_expires_after_max_age() {
+        let files = OpenFileCache::new(2, Duration::ZERO);
+        files.insert(file_id(1), open());
         std::thread::sleep(Duration::from_millis(1));
-        assert!(files.find(name(1)).is_none());
+        assert!(files.get(file_id(1)).is_none());
     }
 
     #[test]
-    fn the_file_used_longest_ago_makes_room() {
-        let files = OpenFiles::new(2, Duration::from_secs(60));
-        files.keep(name(1), open());
-        files.keep(name(2), open());
-        assert!(files.find(name(1)).is_some());
-        files.keep(name(3), open());
-        assert!(files.find(name(2)).is_none());
-        assert!(files.find(name(1)).is_some() && files.find(name(3)).is_some());
-        files.forget(name(1));
-        assert!(files.find(name(1)).is_none());
+    fn evicts_least_recently_used_file() {
+        let files = OpenFileCache::new(2, Duration::from_secs(60));
+        files.insert(file_id(1), open());
+        files.insert(file_id(2), open());
+        assert!(files.get(file_id(1)).is_some());
+        files.insert(file_id(3), open());
+        assert!(files.get(file_id(2)).is_none());
+        assert!(files.get(file_id(1)).is_some() && files.get(file_id(3)).is_some());
+        files.remove(file_id(1));
+        assert!(files.get(file_id(1)).is_none());
         files.clear();
-        assert!(files.find(name(3)).is_none());
+        assert!(files.get(file_id(3)).is_none());
     }
 }

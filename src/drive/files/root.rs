@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
+use super::bootstrap_file::BootstrapFile;
 use super::directories::{has_shards, make_directories};
-use super::entries;
 use super::format;
-use super::identity::{self, Formatted};
-use super::inspect::{self, Found, Held, INDEX};
-use super::note::Note;
-use crate::contract::{Error, Identity};
-use crate::fault::from_errno;
+use super::fs_util;
+use super::identity::{self, DriveFormat};
+use super::inspect::{self, INDEX, PathState, RootHandles};
+use crate::api::{Error, Identity};
+use crate::os_error::from_errno;
 
 /// Whether a drive takes writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum MountMode {
     /// Reads and writes.
     Writable,
     /// The mount is read-only.
@@ -28,7 +28,7 @@ pub(crate) enum Access {
 
 /// The room on the file system of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     /// All bytes.
     pub(crate) total: u64,
     /// Free bytes that the file system reserves for privileged users or for itself.
@@ -39,7 +39,7 @@ pub(crate) struct Space {
     pub(crate) inodes_free: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// Used plus available bytes: the size on which `df` bases its percentage.
     pub(crate) fn capacity(&self) -> u64 {
         self.total.saturating_sub(self.reserved)
@@ -48,42 +48,43 @@ impl Space {
 
 /// An open, locked drive. The lock and the descriptors go with the value.
 #[derive(Debug)]
-pub(crate) struct Root {
+pub(crate) struct DriveRoot {
     path: PathBuf,
-    held: Held,
-    formatted: Formatted,
-    access: Access,
+    handles: RootHandles,
+    formatted: DriveFormat,
+    access: MountMode,
     device: u64,
     inode: u64,
     lost_files: AtomicBool,
     repairs: AtomicU64,
 }
 
-impl Root {
+impl DriveRoot {
     /// Opens the drive at `path`, which must be the one that `expected` names, sound, still the
     /// mount it was, and open nowhere else. Everything else is [`Error::Offline`] with a line
     /// that says why. A read-only drive opens too.
     pub(crate) fn open(path: &Path, expected: &Identity) -> Result<Self, Error> {
-        let offline = |why: String| Error::Offline(Arc::from(format!("{}: {why}", path.display())));
-        let (found, held) = inspect::examine(path);
+        let offline =
+            |reason: String| Error::Offline(Arc::from(format!("{}: {reason}", path.display())));
+        let (found, handles) = inspect::examine(path);
         let (formatted, access) = match found {
-            Found::Formatted(formatted) => (formatted, Access::Writable),
-            Found::ReadOnly(formatted) => (formatted, Access::ReadOnly),
+            PathState::Formatted(formatted) => (formatted, MountMode::Writable),
+            PathState::ReadOnly(formatted) => (formatted, MountMode::ReadOnly),
             other => return Err(offline(other.to_string())),
         };
-        if let Some(why) = difference(&formatted.identity, expected) {
-            return Err(offline(why));
+        if let Some(reason) = describe_mismatch(&formatted.identity, expected) {
+            return Err(offline(reason));
         }
-        let held = held.ok_or_else(|| offline("its identity is gone".to_owned()))?;
-        format::lock(&held.root).map_err(|errno| match errno {
+        let handles = handles.ok_or_else(|| offline("its identity is gone".to_owned()))?;
+        format::lock(&handles.root).map_err(|errno| match errno {
             Errno::WOULDBLOCK => offline("in use by another process".to_owned()),
             other => offline(format!("cannot be locked: {other}")),
         })?;
-        let stat = rustix::fs::fstat(&held.root).map_err(from_errno)?;
-        let (device, inode) = place(&stat);
+        let stat = rustix::fs::fstat(&handles.root).map_err(from_errno)?;
+        let (device, inode) = device_and_inode(&stat);
         let root = Self {
             path: path.to_owned(),
-            held,
+            handles,
             formatted,
             access,
             device,
@@ -91,7 +92,7 @@ impl Root {
             lost_files: AtomicBool::new(false),
             repairs: AtomicU64::new(0),
         };
-        if access == Access::Writable {
+        if access == MountMode::Writable {
             root.make_directories().map_err(from_errno)?;
             match root.repair_bootstrap_files() {
                 // A full drive must open, so that objects can be deleted.
@@ -104,23 +105,23 @@ impl Root {
 
     /// Restores both copies of the identity and, on a standalone drive, of the notes.
     pub(crate) fn repair_bootstrap_files(&self) -> Result<(), Error> {
-        self.still_itself()?;
+        self.check_attached()?;
         self.repair_identity().map_err(from_errno)?;
         if self.formatted.is_standalone() {
-            Note::repair_all(&self.held.root, |file| self.record_repair(file));
+            BootstrapFile::repair_all(&self.handles.root, |file| self.record_repair(file));
         }
         Ok(())
     }
 
     fn repair_identity(&self) -> Result<(), Errno> {
-        let root = &self.held.root;
-        let mut held = self.held.identity_file.lock();
-        if format::keep_identity(root, &self.formatted)? {
-            *held = entries::open_file(root, identity::FILE_NAME)?;
+        let root = &self.handles.root;
+        let mut identity_file = self.handles.identity_file.lock();
+        if format::ensure_identity(root, &self.formatted)? {
+            *identity_file = fs_util::open_file(root, identity::FILE_NAME)?;
             self.record_repair(identity::FILE_NAME);
         }
-        drop(held);
-        if format::keep_identity(&entries::open_directory(root, INDEX)?, &self.formatted)? {
+        drop(identity_file);
+        if format::ensure_identity(&fs_util::open_directory(root, INDEX)?, &self.formatted)? {
             self.record_repair("index/sarsen.json");
         }
         Ok(())
@@ -139,17 +140,17 @@ impl Root {
 
     /// A directory that somebody removed comes back empty: what it held is missing shards, which other drives make good.
     pub(super) fn make_directories(&self) -> Result<(), Errno> {
-        let had_shards = has_shards(&self.held.root)?;
-        make_directories(&self.held.root)?;
+        let had_shards = has_shards(&self.handles.root)?;
+        make_directories(&self.handles.root)?;
         if !had_shards {
             tracing::error!(path = %self.path.display(), "directories of shard files were removed: what they held is rebuilt");
-            self.note_lost_files();
+            self.set_lost_files();
         }
         Ok(())
     }
 
     /// Notes that files are gone which rows may refer to.
-    pub(crate) fn note_lost_files(&self) {
+    pub(crate) fn set_lost_files(&self) {
         self.lost_files.store(true, Ordering::Relaxed);
     }
 
@@ -164,32 +165,33 @@ impl Root {
     }
 
     /// What the drive said of itself when it was opened.
-    pub(crate) fn formatted(&self) -> &Formatted {
+    pub(crate) fn formatted(&self) -> &DriveFormat {
         &self.formatted
     }
 
     /// Whether it took writes when it was opened.
-    pub(crate) fn access(&self) -> Access {
+    pub(crate) fn access(&self) -> MountMode {
         self.access
     }
 
     /// The held root directory.
     pub(crate) fn directory(&self) -> &OwnedFd {
-        &self.held.root
+        &self.handles.root
     }
 
     /// Whether the path still leads to the directory that is open here, and its identity is
     /// still linked: `rm -rf` under a live server, a swapped or lost mount, must not be
     /// acknowledged. Two system calls; to be asked after the sync and before it counts.
-    pub(crate) fn still_itself(&self) -> Result<(), Error> {
+    pub(crate) fn check_attached(&self) -> Result<(), Error> {
         let offline =
-            |why: &str| Error::Offline(Arc::from(format!("{}: {why}", self.path.display())));
-        let identity = rustix::fs::fstat(&*self.held.identity_file.lock()).map_err(from_errno)?;
+            |reason: &str| Error::Offline(Arc::from(format!("{}: {reason}", self.path.display())));
+        let identity =
+            rustix::fs::fstat(&*self.handles.identity_file.lock()).map_err(from_errno)?;
         if identity.st_nlink == 0 {
             return Err(offline("sarsen.json was removed or replaced"));
         }
         match rustix::fs::stat(&self.path) {
-            Ok(stat) if place(&stat) == (self.device, self.inode) => Ok(()),
+            Ok(stat) if device_and_inode(&stat) == (self.device, self.inode) => Ok(()),
             Ok(_) => Err(offline("the path leads to another directory now")),
             Err(Errno::NOENT | Errno::NOTDIR) => Err(offline("the directory is gone")),
             Err(errno) => Err(from_errno(errno)),
@@ -197,9 +199,9 @@ impl Root {
     }
 
     /// The room left now.
-    pub(crate) fn space(&self) -> Result<Space, Error> {
-        let stat = rustix::fs::fstatvfs(&self.held.root).map_err(from_errno)?;
-        Ok(Space {
+    pub(crate) fn space(&self) -> Result<DiskSpace, Error> {
+        let stat = rustix::fs::fstatvfs(&self.handles.root).map_err(from_errno)?;
+        Ok(DiskSpace {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
             reserved: stat
                 .f_bfree
@@ -217,22 +219,22 @@ impl Root {
 
     /// Whether the file system takes no writes now.
     pub(crate) fn is_read_only(&self) -> Result<bool, Error> {
-        inspect::is_read_only(&self.held.root).map_err(from_errno)
+        inspect::is_read_only(&self.handles.root).map_err(from_errno)
     }
 }
 
-impl Drop for Root {
+impl Drop for DriveRoot {
     fn drop(&mut self) {
-        format::unlock(&self.held.root);
+        format::unlock(&self.handles.root);
     }
 }
 
-fn place(stat: &Stat) -> (u64, u64) {
+fn device_and_inode(stat: &Stat) -> (u64, u64) {
     (stat.st_dev, stat.st_ino)
 }
 
 /// How the drive that is there differs from the one that should be.
-fn difference(found: &Identity, expected: &Identity) -> Option<String> {
+fn describe_mismatch(found: &Identity, expected: &Identity) -> Option<String> {
     if found.deployment != expected.deployment {
         return Some(format!(
             "a drive of another deployment, {}",
@@ -247,10 +249,13 @@ fn difference(found: &Identity, expected: &Identity) -> Option<String> {
     }
     (found != expected).then(|| {
         let Identity {
-            pool, set, place, ..
+            pool,
+            set,
+            drive_index,
+            ..
         } = found;
         format!(
-            "drive {} belongs to pool {pool}, set {set}, place {place}",
+            "drive {} belongs to pool {pool}, set {set}, place {drive_index}",
             found.drive
         )
     })
@@ -264,33 +269,33 @@ mod tests {
 
     use super::*;
     use crate::files::identity::tests::{format_at, sample};
-    use crate::files::scratch::Scratch;
+    use crate::files::temp_dir::TempDir;
 
     type Change = fn(&Path);
 
-    fn formatted() -> Scratch {
-        let scratch = Scratch::new();
-        format_at(scratch.path()).unwrap();
-        scratch
+    fn formatted_dir() -> TempDir {
+        let dir = TempDir::new();
+        format_at(dir.path()).unwrap();
+        dir
     }
 
-    fn why_not(path: &Path, expected: &Identity) -> String {
-        Root::open(path, expected)
+    fn open_error(path: &Path, expected: &Identity) -> String {
+        DriveRoot::open(path, expected)
             .unwrap_err()
             .to_string()
             .replace(path.to_str().unwrap(), "D")
     }
 
     #[test]
-    fn only_the_expected_drive_opens() {
-        let scratch = formatted();
+    fn rejects_drive_with_unexpected_identity() {
+        let dir = formatted_dir();
         let expected = sample().identity;
         let other = Identity {
             deployment: DeploymentId::from_bytes([1; 16]),
             ..expected.clone()
         };
         assert_eq!(
-            why_not(scratch.path(), &other),
+            open_error(dir.path(), &other),
             "offline: D: a drive of another deployment, dededede-dede-dede-dede-dededededede"
         );
         let other = Identity {
@@ -298,74 +303,74 @@ mod tests {
             ..expected.clone()
         };
         assert!(
-            why_not(scratch.path(), &other)
+            open_error(dir.path(), &other)
                 .ends_with("instead of 01010101-0101-0101-0101-010101010101")
         );
         let other = Identity {
-            place: 0,
+            drive_index: 0,
             ..expected.clone()
         };
-        assert!(why_not(scratch.path(), &other).ends_with("belongs to pool 0, set 1, place 3"));
-        let empty = Scratch::new();
-        assert_eq!(why_not(empty.path(), &expected), "offline: D: empty");
+        assert!(open_error(dir.path(), &other).ends_with("belongs to pool 0, set 1, place 3"));
+        let empty = TempDir::new();
+        assert_eq!(open_error(empty.path(), &expected), "offline: D: empty");
         assert_eq!(
-            Root::open(scratch.path(), &expected).unwrap().access(),
-            Access::Writable
+            DriveRoot::open(dir.path(), &expected).unwrap().access(),
+            MountMode::Writable
         );
     }
 
     #[test]
-    fn a_drive_opens_once() {
-        let scratch = formatted();
-        let first = Root::open(scratch.path(), &sample().identity).unwrap();
+    fn second_open_fails_while_locked() {
+        let dir = formatted_dir();
+        let first = DriveRoot::open(dir.path(), &sample().identity).unwrap();
         assert_eq!(
-            why_not(scratch.path(), &sample().identity),
+            open_error(dir.path(), &sample().identity),
             "offline: D: in use by another process"
         );
         drop(first);
-        Root::open(scratch.path(), &sample().identity).unwrap();
+        DriveRoot::open(dir.path(), &sample().identity).unwrap();
     }
 
     #[test]
-    fn a_removed_fan_out_directory_comes_back() {
-        let scratch = formatted();
-        fs::remove_dir(scratch.path().join("shards/7f")).unwrap();
+    fn recreates_missing_fan_out_directory() {
+        let dir = formatted_dir();
+        fs::remove_dir(dir.path().join("shards/7f")).unwrap();
         for lost in [true, false] {
-            let root = Root::open(scratch.path(), &sample().identity).unwrap();
-            assert!(scratch.path().join("shards/7f").is_dir());
+            let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
+            assert!(dir.path().join("shards/7f").is_dir());
             assert_eq!(root.take_lost_files(), lost);
         }
     }
 
     /// Fails if there is no copy, or if it is not used, or not made good itself.
     #[test]
-    fn a_damaged_identity_is_written_again_from_its_copy_and_the_other_way() {
-        let scratch = formatted();
+    fn repairs_either_identity_copy_from_the_other() {
+        let dir = formatted_dir();
         let expected = sample().identity;
-        drop(Root::open(scratch.path(), &expected).unwrap());
+        drop(DriveRoot::open(dir.path(), &expected).unwrap());
         let (main, copy) = ("sarsen.json", "index/sarsen.json");
-        let whole = fs::read(scratch.path().join(main)).unwrap();
+        let original = fs::read(dir.path().join(main)).unwrap();
         for name in [main, copy] {
-            for at in 0..whole.len() {
-                let mut bytes = whole.clone();
-                bytes[at] ^= 4;
-                fs::write(scratch.path().join(name), bytes).unwrap();
-                let root = Root::open(scratch.path(), &expected).unwrap();
-                assert_eq!(root.still_itself(), Ok(()));
+            for pos in 0..original.len() {
+                let mut bytes = original.clone();
+                bytes[pos] ^= 4;
+                fs::write(dir.path().join(name), bytes).unwrap();
+                let root = DriveRoot::open(dir.path(), &expected).unwrap();
+                assert_eq!(root.check_attached(), Ok(()));
                 for name in [main, copy] {
-                    assert_eq!(fs::read(scratch.path().join(name)).unwrap(), whole, "{at}");
+                    assert_eq!(fs::read(dir.path().join(name)).unwrap(), original, "{pos}");
                 }
             }
         }
         for name in [main, copy] {
-            fs::write(scratch.path().join(name), b"{").unwrap();
+            fs::write(dir.path().join(name), b"{").unwrap();
         }
-        assert!(why_not(scratch.path(), &expected).ends_with("sarsen.json is damaged"));
+        assert!(open_error(dir.path(), &expected).ends_with("sarsen.json is damaged"));
     }
 
     #[test]
-    fn a_drive_knows_when_it_is_no_longer_itself() {
-        let unmake: [(&str, Change); 4] = [
+    fn detects_removed_or_replaced_drive() {
+        let detach: [(&str, Change); 4] = [
             ("sarsen.json was removed or replaced", |path| {
                 fs::remove_file(path.join("sarsen.json")).unwrap()
             }),
@@ -381,24 +386,24 @@ mod tests {
                 fs::create_dir(path).unwrap();
             }),
         ];
-        for (why, unmake) in unmake {
-            let scratch = formatted();
-            let root = Root::open(scratch.path(), &sample().identity).unwrap();
-            assert_eq!(root.still_itself(), Ok(()));
-            unmake(scratch.path());
-            let error = root.still_itself().unwrap_err();
+        for (reason, detach) in detach {
+            let dir = formatted_dir();
+            let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
+            assert_eq!(root.check_attached(), Ok(()));
+            detach(dir.path());
+            let error = root.check_attached().unwrap_err();
             assert_eq!(
                 error,
-                Error::Offline(format!("{}: {why}", scratch.path().display()).into())
+                Error::Offline(format!("{}: {reason}", dir.path().display()).into())
             );
-            let _ = fs::remove_dir_all(scratch.path().with_extension("away"));
+            let _ = fs::remove_dir_all(dir.path().with_extension("away"));
         }
     }
 
     #[test]
-    fn space_is_told() {
-        let scratch = formatted();
-        let root = Root::open(scratch.path(), &sample().identity).unwrap();
+    fn reports_free_space() {
+        let dir = formatted_dir();
+        let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
         let space = root.space().unwrap();
         assert!(space.total >= space.free && space.total > 0 && space.inodes_free > 0);
         assert_eq!(root.is_read_only(), Ok(false));

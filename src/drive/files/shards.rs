@@ -12,46 +12,46 @@ use rustix::io::Errno;
 use types::DataId;
 
 use super::aligned::{self, AlignedBuffer};
+use super::buffer_pool::BufferPool;
 use super::directories::Directories;
-use super::entries;
-use super::frames::FrameBuffers;
-use super::header::{HEADER_LEN, Header};
-use super::open_files::{FileName, OpenFile, OpenFiles};
-use super::root::Root;
-use super::staging::{StageFile, TmpFile};
-use super::syncs::Syncs;
-use crate::contract::{Error, Identity, Staged};
+use super::fs_util;
+use super::header::{HEADER_LEN, ShardHeader};
+use super::open_files::{OpenFile, OpenFileCache, ShardFileId};
+use super::root::DriveRoot;
+use super::staging::{StagingFile, TmpFile};
+use super::syncs::SyncTracker;
+use crate::api::{Error, Identity, StagedShard};
+use crate::cached_read::read_cached;
+use crate::encryption::{DriveKeys, SivKey};
 use crate::failpoint::Failpoints;
-use crate::fault::{from_errno, from_read};
-use crate::now::read_now;
-use crate::register::Register;
-use crate::sealing::{Key, Keys};
+use crate::os_error::{from_errno, from_read_errno};
+use crate::record_key::RecordKey;
 
 /// Descriptors kept open for reading, per drive, where there are enough.
-pub(crate) const OPEN_FILES_MAX: usize = 256;
+pub(crate) const MAX_OPEN_FILES: usize = 256;
 /// How long one is kept open at most, so that its header is read again now and then.
-const OPEN_AGE_MAX: Duration = Duration::from_secs(3600);
-const BEYOND: Error = Error::Corrupt("shard file ends before the bytes asked for");
+const MAX_OPEN_FILE_AGE: Duration = Duration::from_secs(3600);
+const READ_PAST_END: Error = Error::Corrupt("shard file ends before the bytes asked for");
 
 /// The shard files of one drive. All methods block as long as the disk does.
 pub(crate) struct ShardFiles {
     identity: Identity,
     // Hides the registers in headers.
-    key: Key,
+    key: SivKey,
     directories: RwLock<Directories>,
-    open_files: OpenFiles,
-    buffers: FrameBuffers,
-    pub(super) syncs: Syncs,
+    open_files: OpenFileCache,
+    buffers: BufferPool,
+    pub(super) syncs: SyncTracker,
     failpoints: Failpoints,
     // Whole and synced, waiting for their commit.
-    waiting: Mutex<HashMap<DataId, Waiting>>,
+    staged: Mutex<HashMap<DataId, StagedEntry>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
-    place: TmpFile,
+struct StagedEntry {
+    tmp_file: TmpFile,
     frames_len: u64,
-    since: Instant,
+    staged_at: Instant,
 }
 
 /// A file that has its name but not yet for ever: see [`ShardFiles::sync_directories`].
@@ -63,24 +63,24 @@ pub(crate) struct Published {
 
 impl ShardFiles {
     /// The shard files of an open drive. What was staged and never committed before is removed.
-    pub(crate) fn open(root: &Root, keys: &Keys) -> Result<Self, Error> {
+    pub(crate) fn open(root: &DriveRoot, keys: &DriveKeys) -> Result<Self, Error> {
         let directories = Directories::open(root).map_err(from_errno)?;
-        directories.empty_tmp().map_err(from_errno)?;
+        directories.clear_tmp().map_err(from_errno)?;
         Ok(Self {
             identity: root.formatted().identity.clone(),
-            key: keys.of("sarsen shard file register v2"),
+            key: keys.derive("sarsen shard file register v2"),
             directories: RwLock::new(directories),
-            open_files: OpenFiles::new(OPEN_FILES_MAX, OPEN_AGE_MAX),
-            buffers: FrameBuffers::default(),
-            syncs: Syncs::new(),
+            open_files: OpenFileCache::new(MAX_OPEN_FILES, MAX_OPEN_FILE_AGE),
+            buffers: BufferPool::default(),
+            syncs: SyncTracker::new(),
             failpoints: Failpoints::default(),
-            waiting: Mutex::default(),
+            staged: Mutex::default(),
         })
     }
 
     /// The same, of which so many are kept open.
-    pub(crate) fn keeping_open(self, files: usize) -> Self {
-        let open_files = OpenFiles::new(files, OPEN_AGE_MAX);
+    pub(crate) fn with_open_file_limit(self, files: usize) -> Self {
+        let open_files = OpenFileCache::new(files, MAX_OPEN_FILE_AGE);
         Self { open_files, ..self }
     }
 
@@ -90,8 +90,8 @@ impl ShardFiles {
     }
 
     /// Makes directories again that somebody removed while the drive was open.
-    pub(crate) fn keep_directories(&self, root: &Root) -> Result<(), Error> {
-        if self.directories.read().are_there().map_err(from_errno)? {
+    pub(crate) fn ensure_directories(&self, root: &DriveRoot) -> Result<(), Error> {
+        if self.directories.read().all_exist().map_err(from_errno)? {
             return Ok(());
         }
         // No file gets its name in one that is not durable yet.
@@ -102,20 +102,24 @@ impl ShardFiles {
     }
 
     /// Begins a file for `data`. Invisible, and gone after a crash.
-    pub(crate) fn create(&self, data: DataId, register: &Register) -> Result<StageFile, Error> {
-        self.with_descriptors(|| {
-            StageFile::create(
-                self.directories.read().tmp_of(data)?,
+    pub(crate) fn create(
+        &self,
+        data: DataId,
+        record_key: &RecordKey,
+    ) -> Result<StagingFile, Error> {
+        self.retry_on_fd_limit(|| {
+            StagingFile::create(
+                self.directories.read().staging_directory(data)?,
                 &self.identity,
                 data,
-                self.key.hide(register.as_bytes()),
+                self.key.encrypt_with_mac(record_key.as_bytes()),
             )
         })
         .map_err(from_errno)
     }
 
     /// Now and then syncs what a file has so far, so that its end finds less to wait for.
-    pub(super) fn sync_early(&self, file: StageFile) -> Result<StageFile, Error> {
+    pub(super) fn sync_early(&self, file: StagingFile) -> Result<StagingFile, Error> {
         file.sync_early(&self.syncs)
     }
 
@@ -123,24 +127,24 @@ impl ShardFiles {
     /// for the same data id gives way.
     pub(crate) fn finish(
         &self,
-        mut file: StageFile,
+        mut file: StagingFile,
         frames: &[Bytes],
         buffer: &mut AlignedBuffer,
-    ) -> Result<Staged, Error> {
+    ) -> Result<StagedShard, Error> {
         let data = file.data();
         file.complete(frames, buffer)?;
         self.failpoints.hit("stage.before-sync");
-        let (place, header) = file.sync(&self.syncs)?;
-        let waiting = Waiting {
-            place,
+        let (tmp_file, header) = file.sync(&self.syncs)?;
+        let staged = StagedEntry {
+            tmp_file,
             frames_len: header.frames_len,
-            since: Instant::now(),
+            staged_at: Instant::now(),
         };
-        let replaced = self.waiting.lock().insert(data, waiting);
+        let replaced = self.staged.lock().insert(data, staged);
         // Its file is removed here, outside the lock.
         drop(replaced);
         self.failpoints.hit("stage.after-sync");
-        Ok(Staged {
+        Ok(StagedShard {
             data,
             len: header.frames_len,
         })
@@ -148,24 +152,24 @@ impl ShardFiles {
 
     /// The bytes of frames staged for `data`, if a whole and synced file waits for its commit.
     pub(crate) fn staged_len(&self, data: DataId) -> Option<u64> {
-        self.waiting
+        self.staged
             .lock()
             .get(&data)
-            .map(|waiting| waiting.frames_len)
+            .map(|staged| staged.frames_len)
     }
 
     /// Removes what is staged for `data`.
     pub(crate) fn discard_staged(&self, data: DataId) {
-        let waiting = self.waiting.lock().remove(&data);
-        drop(waiting);
+        let staged = self.staged.lock().remove(&data);
+        drop(staged);
     }
 
     /// Removes what has waited for its commit for `age` or longer, and says how many.
     pub(crate) fn discard_stale(&self, age: Duration) -> usize {
-        let stale: Vec<Waiting> = {
-            let mut waiting = self.waiting.lock();
-            waiting
-                .extract_if(|_, file| file.since.elapsed() >= age)
+        let stale: Vec<StagedEntry> = {
+            let mut staged = self.staged.lock();
+            staged
+                .extract_if(|_, file| file.staged_at.elapsed() >= age)
                 .map(|(_, file)| file)
                 .collect()
         };
@@ -177,16 +181,16 @@ impl ShardFiles {
     /// [`Error::NotStaged`] if nothing whole and synced is staged; a generation that exists is
     /// never replaced. For one thread alone: the committer.
     pub(crate) fn publish(&self, data: DataId, generation: u32) -> Result<Published, Error> {
-        let waiting = self.waiting.lock().remove(&data);
-        let Waiting { place, .. } = waiting.ok_or(Error::NotStaged(data))?;
-        let Published { fan_out, directory } = self.named(data)?;
+        let staged = self.staged.lock().remove(&data);
+        let StagedEntry { tmp_file, .. } = staged.ok_or(Error::NotStaged(data))?;
+        let Published { fan_out, directory } = self.sync_handle(data)?;
         let name = file_name((data, generation));
         match rustix::fs::statat(&directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => return Err(Error::Io(std::io::ErrorKind::AlreadyExists)),
             Err(Errno::NOENT) => {}
             Err(errno) => return Err(from_errno(errno)),
         }
-        place
+        tmp_file
             .rename(&directory, &name)
             .map_err(|errno| match errno {
                 Errno::NOENT => Error::NotStaged(data),
@@ -196,9 +200,9 @@ impl ShardFiles {
     }
 
     /// A file that has its name already.
-    pub(crate) fn named(&self, data: DataId) -> Result<Published, Error> {
+    pub(crate) fn sync_handle(&self, data: DataId) -> Result<Published, Error> {
         let fan_out = fan_out(data);
-        let directory = self.with_descriptors(|| self.open_fan_out(fan_out));
+        let directory = self.retry_on_fd_limit(|| self.open_fan_out(fan_out));
         Ok(Published {
             fan_out,
             directory: directory.map_err(from_errno)?,
@@ -248,26 +252,26 @@ impl ShardFiles {
         len: usize,
     ) -> Result<Bytes, Error> {
         // A descriptor of its own: those that are kept open are shared with other readers.
-        let (file, _) = self.check((data, generation))?;
-        match aligned::read_direct(&file.file, start_of(&file, offset, len)?, len) {
+        let (file, _) = self.open_verified((data, generation))?;
+        match aligned::read_direct(&file.file, file_offset(&file, offset, len)?, len) {
             Err(Errno::INVAL) => self.read(data, generation, offset, len),
-            read => read.map_err(from_read),
+            read => read.map_err(from_read_errno),
         }
     }
 
     /// As [`ShardFiles::read`], if that takes no disk; else `None`.
-    pub(crate) fn read_now(
+    pub(crate) fn read_cached(
         &self,
         data: DataId,
         generation: u32,
         offset: u64,
         len: usize,
     ) -> Option<Bytes> {
-        let file = self.open_files.find((data, generation))?;
-        let at = start_of(&file, offset, len).ok()?;
+        let file = self.open_files.get((data, generation))?;
+        let pos = file_offset(&file, offset, len).ok()?;
         let read = self
             .buffers
-            .read(len, |bytes| read_now(&file.file, bytes, at))?;
+            .read(len, |bytes| read_cached(&file.file, bytes, pos))?;
         // Only now: a file system that cannot read without waiting, as FUSE, may wait to tell a length, too.
         check_len(&file).ok().map(|()| read)
     }
@@ -283,10 +287,10 @@ impl ShardFiles {
     pub(crate) fn remove(&self, data: DataId, generation: u32) -> Result<(), Error> {
         let name = (data, generation);
         let directory = self
-            .with_descriptors(|| self.open_fan_out(fan_out(data)))
+            .retry_on_fd_limit(|| self.open_fan_out(fan_out(data)))
             .map_err(from_errno)?;
         let removed = rustix::fs::unlinkat(&directory, file_name(name), AtFlags::empty());
-        self.open_files.forget(name);
+        self.open_files.remove(name);
         match removed {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(errno) => Err(from_errno(errno)),
@@ -295,7 +299,7 @@ impl ShardFiles {
 
     /// The generations of `data` that have a file, in order. Reads a directory: for heal.
     pub(crate) fn generations(&self, data: DataId) -> Result<Vec<u32>, Error> {
-        let names = self.names_in(fan_out(data))?;
+        let names = self.list_fan_out(fan_out(data))?;
         let mut found: Vec<u32> = names
             .into_iter()
             .filter(|name| name.0 == data)
@@ -306,13 +310,13 @@ impl ShardFiles {
     }
 
     /// The published files whose names say that they belong in this fan-out directory, in order.
-    pub(super) fn names_in(&self, fan_out: u8) -> Result<Vec<FileName>, Error> {
+    pub(super) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
         let directory = self
-            .with_descriptors(|| self.open_fan_out(fan_out))
+            .retry_on_fd_limit(|| self.open_fan_out(fan_out))
             .map_err(from_errno)?;
-        let names = entries::names(&directory).map_err(from_errno)?;
-        let belongs = |name: &FileName| self::fan_out(name.0) == fan_out;
-        let mut names: Vec<FileName> = names
+        let names = fs_util::list_names(&directory).map_err(from_errno)?;
+        let belongs = |name: &ShardFileId| self::fan_out(name.0) == fan_out;
+        let mut names: Vec<ShardFileId> = names
             .iter()
             .filter_map(|name| parse_file_name(name))
             .filter(belongs)
@@ -322,11 +326,14 @@ impl ShardFiles {
     }
 
     /// Opens a file and checks its header against its name, its drive and its length.
-    pub(super) fn check(&self, name: FileName) -> Result<(OpenFile, Header), Error> {
-        let open = || entries::open_file(self.open_fan_out(fan_out(name.0))?, &file_name(name));
-        let file = self.with_descriptors(open).map_err(from_read)?;
-        let block = entries::read_up_to(&file, 0, HEADER_LEN).map_err(from_read)?;
-        let header = Header::decode(&block)?;
+    pub(super) fn open_verified(
+        &self,
+        name: ShardFileId,
+    ) -> Result<(OpenFile, ShardHeader), Error> {
+        let open = || fs_util::open_file(self.open_fan_out(fan_out(name.0))?, &file_name(name));
+        let file = self.retry_on_fd_limit(open).map_err(from_read_errno)?;
+        let block = fs_util::read_up_to(&file, 0, HEADER_LEN).map_err(from_read_errno)?;
+        let header = ShardHeader::decode(&block)?;
         if header.deployment != self.identity.deployment || header.drive != self.identity.drive {
             return Err(Error::Corrupt("shard file was written for another drive"));
         }
@@ -344,38 +351,38 @@ impl ShardFiles {
     }
 
     /// The register that a header names.
-    pub(super) fn register_of(&self, header: &Header) -> Result<Register, Error> {
-        let register = self.key.show(&header.register);
-        let register = register.and_then(|register| Register::from_bytes(&register));
-        register.ok_or(Error::Corrupt("shard file names no register"))
+    pub(super) fn decrypt_record_key(&self, header: &ShardHeader) -> Result<RecordKey, Error> {
+        let record_key = self.key.decrypt_with_mac(&header.record_key);
+        let record_key = record_key.and_then(|record_key| RecordKey::from_bytes(&record_key));
+        record_key.ok_or(Error::Corrupt("shard file names no register"))
     }
 
     #[cfg(test)]
-    pub(super) fn open_files_clear(&self) {
+    pub(super) fn clear_open_files(&self) {
         self.open_files.clear();
     }
 
-    fn open_file(&self, name: FileName) -> Result<Arc<OpenFile>, Error> {
-        if let Some(file) = self.open_files.find(name) {
+    fn open_file(&self, name: ShardFileId) -> Result<Arc<OpenFile>, Error> {
+        if let Some(file) = self.open_files.get(name) {
             // Removed, replaced, cut or grown behind our back: the name decides, not what we hold.
             match check_len(&file) {
                 Ok(()) => return Ok(file),
-                Err(_) => self.open_files.forget(name),
+                Err(_) => self.open_files.remove(name),
             }
         }
-        let (file, _) = self.check(name)?;
+        let (file, _) = self.open_verified(name)?;
         let file = Arc::new(file);
-        self.open_files.keep(name, Arc::clone(&file));
+        self.open_files.insert(name, Arc::clone(&file));
         // A removal that ran since has cleared the entry before it was made; its file would
         // keep its space as long as it stays open.
         if check_len(&file).is_err() {
-            self.open_files.forget(name);
+            self.open_files.remove(name);
         }
         Ok(file)
     }
 
     /// Tries again without the open files if the process has no descriptors left.
-    fn with_descriptors<T>(&self, attempt: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
+    fn retry_on_fd_limit<T>(&self, attempt: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
         match attempt() {
             Err(Errno::MFILE | Errno::NFILE) => {
                 self.open_files.clear();
@@ -391,18 +398,19 @@ impl ShardFiles {
 }
 
 /// Where in a file these bytes of its frames begin, if it has them.
-fn start_of(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
+fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
     let end = offset.checked_add(len as u64);
-    end.filter(|end| *end <= file.frames_len).ok_or(BEYOND)?;
+    end.filter(|end| *end <= file.frames_len)
+        .ok_or(READ_PAST_END)?;
     Ok(offset + HEADER_LEN as u64)
 }
 
 /// Bytes of an open file's frames.
 pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
-    let at = start_of(file, offset, len)?;
-    let bytes = entries::read_up_to(&file.file, at, len).map_err(from_read)?;
+    let pos = file_offset(file, offset, len)?;
+    let bytes = fs_util::read_up_to(&file.file, pos, len).map_err(from_read_errno)?;
     if bytes.len() < len {
-        Err(BEYOND)
+        Err(READ_PAST_END)
     } else {
         Ok(Bytes::from(bytes))
     }
@@ -428,12 +436,12 @@ fn fan_out(data: DataId) -> u8 {
     first
 }
 
-fn file_name((data, generation): FileName) -> String {
+fn file_name((data, generation): ShardFileId) -> String {
     format!("{data}.{generation}")
 }
 
 /// The inverse of [`file_name`]; `None` for strays.
-fn parse_file_name(name: &str) -> Option<FileName> {
+fn parse_file_name(name: &str) -> Option<ShardFileId> {
     let (data, generation) = name.split_once('.')?;
     let parsed = (DataId::parse(data).ok()?, generation.parse().ok()?);
     (file_name(parsed) == name).then_some(parsed)

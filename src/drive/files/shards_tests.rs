@@ -9,53 +9,49 @@ use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
-use super::header::Header;
+use super::header::ShardHeader;
 use super::identity::tests::{format_at, sample};
 use super::open_files::OpenFile;
 use super::shards::read_frames;
-use super::{Root, Scratch, ShardFiles, format};
-use crate::contract::Error;
-use crate::fault::UNREADABLE;
-use crate::register::Register;
-use crate::sealing::tests::{keys, secret};
+use super::{DriveRoot, ShardFiles, TempDir, format};
+use crate::api::Error;
+use crate::encryption::tests::{keys, secret};
+use crate::os_error::UNREADABLE;
+use crate::record_key::RecordKey;
 
 const BUFFER_LEN: usize = 64 * 1024;
 const HEADER_LEN: usize = 4096;
 
 struct Fixture {
-    scratch: Scratch,
+    dir: TempDir,
     files: ShardFiles,
-    root: Root,
+    root: DriveRoot,
 }
 
 fn data(number: u8) -> DataId {
     DataId::from_bytes([number; 16])
 }
 
-fn register() -> Register {
-    Register::object(BucketId::from_u64(1), &ObjectKey::parse("a/b").unwrap())
+fn test_key() -> RecordKey {
+    RecordKey::object(BucketId::from_u64(1), &ObjectKey::parse("a/b").unwrap())
 }
 
 fn content(len: usize) -> Vec<u8> {
-    (0..len).map(|at| (at * 31 + at / 251) as u8).collect()
+    (0..len).map(|pos| (pos * 31 + pos / 251) as u8).collect()
 }
 
 impl Fixture {
     fn new() -> Self {
-        let scratch = Scratch::new();
-        format_at(scratch.path()).unwrap();
-        let root = Root::open(scratch.path(), &sample().identity).unwrap();
+        let dir = TempDir::new();
+        format_at(dir.path()).unwrap();
+        let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
         let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
-        Self {
-            scratch,
-            files,
-            root,
-        }
+        Self { dir, files, root }
     }
 
     fn stage(&self, number: u8, appends: &[&[u8]], last: &[u8]) {
         let mut buffer = AlignedBuffer::new(BUFFER_LEN);
-        let mut file = self.files.create(data(number), &register()).unwrap();
+        let mut file = self.files.create(data(number), &test_key()).unwrap();
         for frames in appends {
             file.append(&[Bytes::copy_from_slice(frames)], &mut buffer)
                 .unwrap();
@@ -74,7 +70,7 @@ impl Fixture {
 
     fn path(&self, number: u8) -> PathBuf {
         let name = format!("shards/{number:02x}/{}.1", data(number));
-        self.scratch.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn read_all(&self, number: u8) -> Result<Bytes, Error> {
@@ -82,26 +78,26 @@ impl Fixture {
         self.files.read(data(number), 1, 0, len.try_into().unwrap())
     }
 
-    fn tmp_names(&self) -> usize {
-        self.scratch.tmp_files()
+    fn staged_file_count(&self) -> usize {
+        self.dir.staged_file_count()
     }
 }
 
 /// The same bytes at an address that lies in its page as `at` does in its block of the file.
-fn laid_out(bytes: &[u8], at: usize) -> Bytes {
-    let mut room = vec![0; bytes.len() + 2 * 4096];
-    let start = room.as_ptr().align_offset(4096) + at % 4096;
-    room[start..start + bytes.len()].copy_from_slice(bytes);
-    Bytes::from(room).slice(start..start + bytes.len())
+fn copy_with_alignment(bytes: &[u8], pos: usize) -> Bytes {
+    let mut buffer = vec![0; bytes.len() + 2 * 4096];
+    let start = buffer.as_ptr().align_offset(4096) + pos % 4096;
+    buffer[start..start + bytes.len()].copy_from_slice(bytes);
+    Bytes::from(buffer).slice(start..start + bytes.len())
 }
 
 #[test]
-fn frames_that_lie_in_memory_as_in_their_file_are_the_same_in_it() {
+fn aligned_and_unaligned_frames_read_back() {
     let fixture = Fixture::new();
     let lens = [30_032, 4096, 70_000, 5, 4091, 8192, 1, 40_000];
     let mut buffer = AlignedBuffer::new(BUFFER_LEN);
     for (number, skew) in [(1, 0), (2, 1), (3, 4095)] {
-        let mut file = fixture.files.create(data(number), &register()).unwrap();
+        let mut file = fixture.files.create(data(number), &test_key()).unwrap();
         let mut expected = Vec::new();
         for pair in lens.chunks(2) {
             let mut frames = Vec::new();
@@ -109,7 +105,7 @@ fn frames_that_lie_in_memory_as_in_their_file_are_the_same_in_it() {
                 let bytes = content(*len);
                 // Some lie elsewhere, and go by way of the buffer.
                 let skew = if expected.len() % 3 == 0 { skew } else { 0 };
-                frames.push(laid_out(&bytes, expected.len() + skew));
+                frames.push(copy_with_alignment(&bytes, expected.len() + skew));
                 expected.extend_from_slice(&bytes);
             }
             file.append(&frames, &mut buffer).unwrap();
@@ -121,7 +117,7 @@ fn frames_that_lie_in_memory_as_in_their_file_are_the_same_in_it() {
 }
 
 #[test]
-fn frames_of_any_length_read_back_also_after_reopening() {
+fn frames_of_any_length_read_back_after_reopen() {
     let fixture = Fixture::new();
     let lens = [
         0,
@@ -136,23 +132,15 @@ fn frames_of_any_length_read_back_also_after_reopening() {
     for (number, len) in (0u8..).zip(lens) {
         fixture.publish(number, &content(len));
     }
-    let Fixture {
-        scratch,
-        files,
-        root,
-    } = fixture;
+    let Fixture { dir, files, root } = fixture;
     drop((files, root));
-    let root = Root::open(scratch.path(), &sample().identity).unwrap();
+    let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
     let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
-    let fixture = Fixture {
-        scratch,
-        files,
-        root,
-    };
+    let fixture = Fixture { dir, files, root };
     for (number, len) in (0u8..).zip(lens) {
         assert_eq!(fixture.read_all(number).unwrap(), content(len));
-        let (_, header) = fixture.files.check((data(number), 1)).unwrap();
-        assert_eq!(fixture.files.register_of(&header), Ok(register()));
+        let (_, header) = fixture.files.open_verified((data(number), 1)).unwrap();
+        assert_eq!(fixture.files.decrypt_record_key(&header), Ok(test_key()));
         assert_eq!(
             fs::metadata(fixture.path(number)).unwrap().len() as usize,
             HEADER_LEN + len
@@ -161,35 +149,35 @@ fn frames_of_any_length_read_back_also_after_reopening() {
 }
 
 #[test]
-fn however_the_frames_are_cut_the_file_is_the_same() {
+fn file_content_is_independent_of_chunking() {
     let fixture = Fixture::new();
     let whole = content(200_000);
     let whole_file = fs::read(fixture.publish(9, &whole)).unwrap();
-    for piece_len in [1_000, 4_096, 65_536, 70_001, 199_999] {
-        let pieces: Vec<&[u8]> = whole.chunks(piece_len).collect();
+    for chunk_len in [1_000, 4_096, 65_536, 70_001, 199_999] {
+        let chunks: Vec<&[u8]> = whole.chunks(chunk_len).collect();
         for last in [0, 1] {
-            let (appends, rest) = pieces.split_at(pieces.len() - last);
+            let (appends, rest) = chunks.split_at(chunks.len() - last);
             fixture.stage(9, appends, &rest.concat());
             fixture.files.remove(data(9), 1).unwrap();
             fixture.files.publish(data(9), 1).unwrap();
             assert!(
                 fs::read(fixture.path(9)).unwrap() == whole_file,
-                "{piece_len} {last}"
+                "{chunk_len} {last}"
             );
         }
     }
 }
 
 #[test]
-fn what_is_not_finished_or_not_committed_leaves_nothing() {
+fn unfinished_and_uncommitted_files_are_removed() {
     let fixture = Fixture::new();
     let mut buffer = AlignedBuffer::new(BUFFER_LEN);
-    let mut file = fixture.files.create(data(1), &register()).unwrap();
+    let mut file = fixture.files.create(data(1), &test_key()).unwrap();
     file.append(&[content(100_000).into()], &mut buffer)
         .unwrap();
-    assert_eq!(fixture.tmp_names(), 1);
+    assert_eq!(fixture.staged_file_count(), 1);
     drop(file);
-    assert_eq!(fixture.tmp_names(), 0, "dropped");
+    assert_eq!(fixture.staged_file_count(), 0, "dropped");
     assert_eq!(
         fixture.files.publish(data(1), 1).unwrap_err(),
         Error::NotStaged(data(1))
@@ -198,28 +186,31 @@ fn what_is_not_finished_or_not_committed_leaves_nothing() {
     fixture.stage(1, &[], b"first");
     fixture.stage(1, &[], b"second");
     assert_eq!(
-        (fixture.tmp_names(), fixture.files.staged_len(data(1))),
+        (
+            fixture.staged_file_count(),
+            fixture.files.staged_len(data(1))
+        ),
         (1, Some(6)),
         "replaced"
     );
     fixture.files.discard_staged(data(1));
-    assert_eq!(fixture.tmp_names(), 0, "discarded");
+    assert_eq!(fixture.staged_file_count(), 0, "discarded");
 
     fixture.stage(1, &[], b"x");
     assert_eq!(fixture.files.discard_stale(Duration::from_secs(3600)), 0);
     assert_eq!(fixture.files.discard_stale(Duration::ZERO), 1);
-    assert_eq!(fixture.tmp_names(), 0, "stale");
+    assert_eq!(fixture.staged_file_count(), 0, "stale");
 
-    fs::write(fixture.scratch.path().join("tmp/a/left"), b"by a crash").unwrap();
+    fs::write(fixture.dir.path().join("tmp/a/left"), b"by a crash").unwrap();
     ShardFiles::open(&fixture.root, &keys(1, 2)).unwrap();
-    assert_eq!(fixture.tmp_names(), 0, "emptied at start");
+    assert_eq!(fixture.staged_file_count(), 0, "emptied at start");
 }
 
 #[test]
-fn a_staged_file_that_vanished_is_not_staged() {
+fn publish_fails_when_staged_file_was_deleted() {
     let fixture = Fixture::new();
     fixture.stage(1, &[], b"x");
-    fs::remove_dir_all(fixture.scratch.path().join("tmp")).unwrap();
+    fs::remove_dir_all(fixture.dir.path().join("tmp")).unwrap();
     assert_eq!(
         fixture.files.publish(data(1), 1).unwrap_err(),
         Error::NotStaged(data(1))
@@ -227,7 +218,7 @@ fn a_staged_file_that_vanished_is_not_staged() {
 }
 
 #[test]
-fn a_generation_is_never_replaced() {
+fn publish_never_overwrites_generation() {
     let fixture = Fixture::new();
     fixture.publish(1, b"first");
     fixture.stage(1, &[], b"second");
@@ -241,7 +232,7 @@ fn a_generation_is_never_replaced() {
 }
 
 #[test]
-fn removal_is_seen_at_once_and_may_be_repeated() {
+fn removal_is_immediate_and_idempotent() {
     let fixture = Fixture::new();
     let path = fixture.publish(1, b"first");
     assert_eq!(fixture.read_all(1).unwrap(), "first");
@@ -262,34 +253,34 @@ fn removal_is_seen_at_once_and_may_be_repeated() {
 }
 
 #[test]
-fn every_flipped_byte_of_a_header_is_found() {
+fn detects_corruption_in_every_header_byte() {
     let fixture = Fixture::new();
     let path = fixture.publish(1, &content(5000));
-    let sound = fs::read(&path).unwrap();
-    for at in 0..HEADER_LEN {
-        let mut flipped = sound.clone();
-        flipped[at] ^= 1 << (at % 8);
+    let original = fs::read(&path).unwrap();
+    for pos in 0..HEADER_LEN {
+        let mut flipped = original.clone();
+        flipped[pos] ^= 1 << (pos % 8);
         // A new inode, so that the open file does not hide it.
         let new = path.with_extension("new");
         fs::write(&new, flipped).unwrap();
         fs::rename(&new, &path).unwrap();
         assert!(
             matches!(fixture.read_all(1), Err(Error::Corrupt(_))),
-            "byte {at}"
+            "byte {pos}"
         );
     }
 }
 
 #[test]
-fn a_sound_header_that_names_no_register_is_corrupt() {
+fn invalid_record_key_in_header_is_corrupt() {
     let fixture = Fixture::new();
-    let header = Header::new(&sample().identity, data(1), vec![7; 40], 0);
-    let named = fixture.files.register_of(&header);
-    assert!(matches!(named, Err(Error::Corrupt(_))));
+    let header = ShardHeader::new(&sample().identity, data(1), vec![7; 40], 0);
+    let result = fixture.files.decrypt_record_key(&header);
+    assert!(matches!(result, Err(Error::Corrupt(_))));
 }
 
 #[test]
-fn short_long_and_empty_files_are_corrupt() {
+fn file_with_wrong_length_is_corrupt() {
     let fixture = Fixture::new();
     let path = fixture.publish(1, &content(5000));
     let whole = fs::metadata(&path).unwrap().len();
@@ -298,16 +289,16 @@ fn short_long_and_empty_files_are_corrupt() {
             if cached {
                 assert_eq!(fixture.read_all(1).unwrap(), content(5000));
             } else {
-                fixture.files.open_files_clear();
+                fixture.files.clear_open_files();
             }
             let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
-            let sound = fs::read(&path).unwrap();
+            let original = fs::read(&path).unwrap();
             file.set_len(len).unwrap();
             assert!(
                 matches!(fixture.read_all(1), Err(Error::Corrupt(_))),
                 "{len}"
             );
-            fs::write(&path, sound).unwrap();
+            fs::write(&path, original).unwrap();
         }
     }
     for (offset, len) in [(0, 5001), (5000, 1), (u64::MAX, 1), (u64::MAX - 5000, 2)] {
@@ -320,7 +311,7 @@ fn short_long_and_empty_files_are_corrupt() {
 }
 
 #[test]
-fn files_of_other_drives_and_other_data_are_corrupt() {
+fn file_with_wrong_drive_or_data_id_is_corrupt() {
     let (fixture, other) = (Fixture::new(), Fixture::new());
     let path = fixture.publish(1, b"one");
     fs::copy(fixture.publish(2, b"two"), &path).unwrap();
@@ -332,7 +323,7 @@ fn files_of_other_drives_and_other_data_are_corrupt() {
     );
     let mut identity = sample().identity;
     identity.drive = types::DriveId::from_bytes([0xee; 16]);
-    let foreign = Scratch::new();
+    let foreign = TempDir::new();
     format(
         foreign.path(),
         &identity,
@@ -341,10 +332,10 @@ fn files_of_other_drives_and_other_data_are_corrupt() {
         None,
     )
     .unwrap();
-    let root = Root::open(foreign.path(), &identity).unwrap();
+    let root = DriveRoot::open(foreign.path(), &identity).unwrap();
     let foreign_files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
-    let theirs = foreign.path().join(format!("shards/03/{}.1", data(3)));
-    fs::copy(other.publish(3, b"three"), theirs).unwrap();
+    let foreign_path = foreign.path().join(format!("shards/03/{}.1", data(3)));
+    fs::copy(other.publish(3, b"three"), foreign_path).unwrap();
     let error = foreign_files.read(data(3), 1, 0, 5).unwrap_err();
     assert_eq!(
         error,
@@ -353,7 +344,7 @@ fn files_of_other_drives_and_other_data_are_corrupt() {
 }
 
 #[test]
-fn links_pipes_and_directories_are_never_followed_or_waited_for() {
+fn rejects_symlinks_fifos_and_directories() {
     let fixture = Fixture::new();
     let target = fixture.publish(1, b"one");
     for number in [2u8, 3, 4] {
@@ -375,10 +366,10 @@ fn links_pipes_and_directories_are_never_followed_or_waited_for() {
             "{number}"
         );
     }
-    let fan_out = fixture.scratch.path().join("shards/01");
-    fs::rename(&fan_out, fixture.scratch.path().join("elsewhere")).unwrap();
-    symlink(fixture.scratch.path().join("elsewhere"), &fan_out).unwrap();
-    fixture.files.open_files_clear();
+    let fan_out = fixture.dir.path().join("shards/01");
+    fs::rename(&fan_out, fixture.dir.path().join("elsewhere")).unwrap();
+    symlink(fixture.dir.path().join("elsewhere"), &fan_out).unwrap();
+    fixture.files.clear_open_files();
     assert!(
         matches!(fixture.read_all(1), Err(Error::Corrupt(_))),
         "linked directory"
@@ -392,23 +383,23 @@ fn links_pipes_and_directories_are_never_followed_or_waited_for() {
 
 /// Fails if what a disk cannot read is an answer that nobody repairs.
 #[test]
-fn frames_that_the_disk_cannot_read_are_damaged() {
+fn unreadable_frames_are_corrupt() {
     let file = OpenFile {
-        file: crate::fault::tests::unreadable().into(),
+        file: crate::os_error::tests::unreadable_file().into(),
         frames_len: 100,
     };
     assert_eq!(read_frames(&file, 10, 50), Err(UNREADABLE));
 }
 
 #[test]
-fn a_walk_sees_every_file_and_no_stray() {
+fn walk_yields_every_file_and_skips_strays() {
     let fixture = Fixture::new();
     for number in [1, 2, 0xff] {
         fixture.publish(number, &content(usize::from(number)));
     }
     fixture.stage(2, &[], b"healed");
     fixture.files.publish(data(2), 2).unwrap();
-    let shards = fixture.scratch.path().join("shards");
+    let shards = fixture.dir.path().join("shards");
     for stray in [
         "x".to_owned(),
         format!("{}.1", data(1)),
@@ -418,8 +409,8 @@ fn a_walk_sees_every_file_and_no_stray() {
         fs::write(shards.join("02").join(stray), b"stray").unwrap();
     }
     fs::write(fixture.path(0xff), b"damaged").unwrap();
-    let walked: Vec<_> = fixture.files.walk().map(|item| item.unwrap()).collect();
-    let names: Vec<_> = walked
+    let entries: Vec<_> = fixture.files.walk().map(|item| item.unwrap()).collect();
+    let names: Vec<_> = entries
         .iter()
         .map(|file| (file.data, file.generation))
         .collect();
@@ -427,10 +418,10 @@ fn a_walk_sees_every_file_and_no_stray() {
         names,
         [(data(1), 1), (data(2), 1), (data(2), 2), (data(0xff), 1)]
     );
-    let healed = walked[2].header.as_ref().unwrap();
-    assert_eq!((&healed.register, healed.frames_len), (&register(), 6));
+    let healed = entries[2].header.as_ref().unwrap();
+    assert_eq!((&healed.record_key, healed.frames_len), (&test_key(), 6));
     assert!(healed.age < Duration::from_secs(600));
-    assert!(matches!(walked[3].header, Err(Error::Corrupt(_))));
+    assert!(matches!(entries[3].header, Err(Error::Corrupt(_))));
 
     fs::remove_dir(shards.join("aa")).unwrap();
     let errors = fixture.files.walk().filter(Result::is_err).count();

@@ -9,14 +9,14 @@ use rustix::io::Errno;
 use types::DataId;
 
 use super::aligned::{ALIGNMENT, AlignedBuffer};
-use super::entries;
-use super::header::{HEADER_LEN, Header};
-use super::syncs::Syncs;
-use crate::contract::{Error, Identity};
-use crate::fault::from_errno;
+use super::fs_util;
+use super::header::{HEADER_LEN, ShardHeader};
+use super::syncs::SyncTracker;
+use crate::api::{Error, Identity};
+use crate::os_error::from_errno;
 
 /// A shorter file is synced once, at its end.
-const LONG: u64 = 1 << 20;
+const EARLY_SYNC_MIN_LEN: u64 = 1 << 20;
 
 /// A file in `tmp/`, removed when this is dropped unless it moved on.
 #[derive(Debug)]
@@ -47,10 +47,10 @@ impl Drop for TmpFile {
 /// Writes one shard file. Every method blocks; after an error the file is useless and the value
 /// is to be dropped, which removes it.
 #[derive(Debug)]
-pub(crate) struct StageFile {
-    place: TmpFile,
+pub(crate) struct StagingFile {
+    tmp_file: TmpFile,
     file: OwnedFd,
-    header: Header,
+    header: ShardHeader,
     direct: bool,
     // Everything before this offset, a multiple of the alignment, is in the file.
     written: u64,
@@ -58,31 +58,31 @@ pub(crate) struct StageFile {
     tail: Vec<u8>,
 }
 
-impl StageFile {
+impl StagingFile {
     pub(super) fn create(
         tmp: &Arc<OwnedFd>,
         identity: &Identity,
         data: DataId,
-        hidden_register: Vec<u8>,
+        encrypted_key: Vec<u8>,
     ) -> Result<Self, Errno> {
-        let name = format!("{data}.{}", entries::random_suffix()?);
-        let (file, direct) = match entries::create_file(tmp, &name, OFlags::DIRECT) {
+        let name = format!("{data}.{}", fs_util::random_suffix()?);
+        let (file, direct) = match fs_util::create_file(tmp, &name, OFlags::DIRECT) {
             // Some kernels make the file before they refuse the flag.
             Err(Errno::INVAL) => {
                 let _ = rustix::fs::unlinkat(tmp, &name, AtFlags::empty());
-                (entries::create_file(tmp, &name, OFlags::empty())?, false)
+                (fs_util::create_file(tmp, &name, OFlags::empty())?, false)
             }
             created => (created?, true),
         };
-        let place = TmpFile {
+        let tmp_file = TmpFile {
             tmp: Arc::clone(tmp),
             name,
             moved: false,
         };
-        let header = Header::new(identity, data, hidden_register, 0);
+        let header = ShardHeader::new(identity, data, encrypted_key, 0);
         // The first block is zeros until the length is known.
         Ok(Self {
-            place,
+            tmp_file,
             file,
             header,
             direct,
@@ -107,10 +107,11 @@ impl StageFile {
         buffer.fill(&self.tail);
         for frame in frames {
             let mut rest = frame.as_ref();
-            if let Some(begun) = aligned_after(buffer.split().1.len(), rest) {
-                let (front, behind) = rest.split_at(begun);
+            if let Some(split) = aligned_split(buffer.split().1.len(), rest) {
+                let (front, remainder) = rest.split_at(split);
                 let front = buffer.fill(front);
-                let (blocks, tail) = behind.split_at(behind.len() - behind.len() % ALIGNMENT);
+                let (blocks, tail) =
+                    remainder.split_at(remainder.len() - remainder.len() % ALIGNMENT);
                 assert!(front.is_empty(), "a block that was begun has room");
                 self.write_all(buffer.split().0, blocks)?;
                 buffer.clear();
@@ -138,42 +139,42 @@ impl StageFile {
         frames: &[Bytes],
         buffer: &mut AlignedBuffer,
     ) -> Result<(), Error> {
-        let header_due = self.written > 0;
-        if !header_due {
+        let rewrite_header = self.written > 0;
+        if !rewrite_header {
             // Nothing is out yet: the true header goes out with the frames.
             let added: usize = frames.iter().map(Bytes::len).sum();
-            let header = Header {
+            let header = ShardHeader {
                 frames_len: added as u64,
                 ..self.header.clone()
             };
             self.tail = encode(&header)?.to_vec();
         }
         self.append(frames, buffer)?;
-        if header_due {
+        if rewrite_header {
             buffer.clear();
             buffer.fill(&encode(&self.header)?);
             self.write_at([buffer.split().0, &[]], 0)?;
         }
         if !self.tail.is_empty() {
             // Less than a block cannot go out directly, and padding would have to be cut off.
-            self.leave_direct()?;
-            entries::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
+            self.disable_direct_io()?;
+            fs_util::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
         }
         Ok(())
     }
 
     /// Syncs what a long file has so far, if it is time. An error ends the file: the next sync would not tell it again.
-    pub(super) fn sync_early(self, syncs: &Syncs) -> Result<Self, Error> {
-        if self.written >= LONG {
+    pub(super) fn sync_early(self, syncs: &SyncTracker) -> Result<Self, Error> {
+        if self.written >= EARLY_SYNC_MIN_LEN {
             syncs.run_early(|| rustix::fs::fdatasync(&self.file))?;
         }
         Ok(self)
     }
 
     /// Syncs a complete file.
-    pub(super) fn sync(self, syncs: &Syncs) -> Result<(TmpFile, Header), Error> {
+    pub(super) fn sync(self, syncs: &SyncTracker) -> Result<(TmpFile, ShardHeader), Error> {
         syncs.run(|| rustix::fs::fdatasync(&self.file))?;
-        Ok((self.place, self.header))
+        Ok((self.tmp_file, self.header))
     }
 
     /// Writes whole blocks behind those that are out.
@@ -184,17 +185,17 @@ impl StageFile {
     }
 
     fn write_at(&mut self, blocks: [&[u8]; 2], offset: u64) -> Result<(), Error> {
-        match entries::write_both(&self.file, blocks, offset) {
+        match fs_util::write_all_vectored(&self.file, blocks, offset) {
             // Opened directly but refused at the first write, or blocks larger than ours.
             Err(Errno::INVAL) if self.direct => {
-                self.leave_direct()?;
-                entries::write_both(&self.file, blocks, offset).map_err(from_errno)
+                self.disable_direct_io()?;
+                fs_util::write_all_vectored(&self.file, blocks, offset).map_err(from_errno)
             }
             written => written.map_err(from_errno),
         }
     }
 
-    fn leave_direct(&mut self) -> Result<(), Error> {
+    fn disable_direct_io(&mut self) -> Result<(), Error> {
         if self.direct {
             let flags = rustix::fs::fcntl_getfl(&self.file).map_err(from_errno)?;
             rustix::fs::fcntl_setfl(&self.file, flags - OFlags::DIRECT).map_err(from_errno)?;
@@ -206,14 +207,14 @@ impl StageFile {
 
 /// How many of the bytes finish the block that was begun with `begun`, if whole blocks follow
 /// them that are aligned in memory.
-fn aligned_after(begun: usize, bytes: &[u8]) -> Option<usize> {
-    let front = begun.next_multiple_of(ALIGNMENT) - begun;
-    let behind = bytes.get(front..)?;
-    let aligned = behind.as_ptr().addr().is_multiple_of(ALIGNMENT);
-    (aligned && behind.len() >= ALIGNMENT).then_some(front)
+fn aligned_split(partial_len: usize, bytes: &[u8]) -> Option<usize> {
+    let front = partial_len.next_multiple_of(ALIGNMENT) - partial_len;
+    let remainder = bytes.get(front..)?;
+    let aligned = remainder.as_ptr().addr().is_multiple_of(ALIGNMENT);
+    (aligned && remainder.len() >= ALIGNMENT).then_some(front)
 }
 
-fn encode(header: &Header) -> Result<[u8; HEADER_LEN], Error> {
+fn encode(header: &ShardHeader) -> Result<[u8; HEADER_LEN], Error> {
     header
         .encode()
         .ok_or(Error::Corrupt("register is too long for a shard file"))

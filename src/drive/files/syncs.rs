@@ -9,72 +9,72 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use crate::contract::Error;
-use crate::fault::from_errno;
+use crate::api::Error;
+use crate::os_error::from_errno;
 
 /// Early syncs are so many times their own cost apart: a disk that seeks for each gives them a fiftieth of its time.
-const RARITY: u32 = 50;
+const EARLY_SYNC_INTERVAL_FACTOR: u32 = 50;
 /// And they are taken to cost at least this.
-const COST_MIN: Duration = Duration::from_millis(1);
+const MIN_SYNC_COST: Duration = Duration::from_millis(1);
 
 /// What the syncs of one drive have shown.
-pub(super) struct Syncs {
+pub(super) struct SyncTracker {
     failed: AtomicBool,
-    pace: Mutex<Pace>,
+    limiter: Mutex<SyncRateLimiter>,
     /// Held during an early one: on a slow disk they must not take all threads.
-    early: Mutex<()>,
+    early_lock: Mutex<()>,
 }
 
-struct Pace {
+struct SyncRateLimiter {
     /// When the last one ended.
     last: Instant,
     /// What one takes beside its bytes: as much as the fastest of late.
     cost: Duration,
 }
 
-impl Pace {
-    fn note(&mut self, began: Instant, ended: Instant) {
-        self.cost = (ended - began).clamp(COST_MIN, self.cost * 5 / 4);
+impl SyncRateLimiter {
+    fn record(&mut self, started: Instant, ended: Instant) {
+        self.cost = (ended - started).clamp(MIN_SYNC_COST, self.cost * 5 / 4);
         self.last = ended;
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        now >= self.last + self.cost * RARITY
+        now >= self.last + self.cost * EARLY_SYNC_INTERVAL_FACTOR
     }
 }
 
-impl Syncs {
+impl SyncTracker {
     pub(super) fn new() -> Self {
-        let (last, cost) = (Instant::now(), COST_MIN);
+        let (last, cost) = (Instant::now(), MIN_SYNC_COST);
         Self {
             failed: AtomicBool::new(false),
-            pace: Mutex::new(Pace { last, cost }),
-            early: Mutex::default(),
+            limiter: Mutex::new(SyncRateLimiter { last, cost }),
+            early_lock: Mutex::default(),
         }
     }
 
     /// Does one. If it fails it is not to be tried again: what it lost is unknown.
     pub(super) fn run(&self, sync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Error> {
-        let began = Instant::now();
-        let synced = sync().map_err(from_errno);
-        self.pace.lock().note(began, Instant::now());
-        if matches!(synced, Err(Error::Io(_))) {
+        let started = Instant::now();
+        let result = sync().map_err(from_errno);
+        self.limiter.lock().record(started, Instant::now());
+        if matches!(result, Err(Error::Io(_))) {
             self.failed.store(true, Ordering::Relaxed);
         }
-        synced
+        result
     }
 
     /// Does one that nobody needs yet, unless another is under way or was too recent.
     pub(super) fn run_early(&self, sync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Error> {
-        let turn = self.early.try_lock();
-        let is_due = turn.is_some() && self.pace.lock().is_due(Instant::now());
+        let guard = self.early_lock.try_lock();
+        let is_due = guard.is_some() && self.limiter.lock().is_due(Instant::now());
         if is_due { self.run(sync) } else { Ok(()) }
     }
 
     /// When the last one ended.
     #[cfg(test)]
-    pub(super) fn last(&self) -> Instant {
-        self.pace.lock().last
+    pub(super) fn last_sync(&self) -> Instant {
+        self.limiter.lock().last
     }
 
     /// Whether one ever failed with an I/O error.
@@ -88,16 +88,16 @@ mod tests {
     use super::*;
 
     /// How many early syncs a minute has if one is wanted all the time, and the nth takes so many milliseconds.
-    fn in_a_minute(takes: impl Fn(u64) -> u64) -> u64 {
-        let mut pace = Syncs::new().pace.into_inner();
-        let (mut now, mut count) = (pace.last, 0);
+    fn syncs_per_minute(duration_ms: impl Fn(u64) -> u64) -> u64 {
+        let mut limiter = SyncTracker::new().limiter.into_inner();
+        let (mut now, mut count) = (limiter.last, 0);
         let end = now + Duration::from_secs(60);
         while now < end {
             now += Duration::from_millis(1);
-            if pace.is_due(now) {
-                let began = now;
-                now += Duration::from_millis(takes(count));
-                pace.note(began, now);
+            if limiter.is_due(now) {
+                let started = now;
+                now += Duration::from_millis(duration_ms(count));
+                limiter.record(started, now);
                 count += 1;
             }
         }
@@ -105,21 +105,21 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_seeks_is_seldom_synced_early() {
-        let busy_ms = 20 * in_a_minute(|_| 20);
+    fn slow_disk_spends_two_percent_on_early_syncs() {
+        let busy_ms = 20 * syncs_per_minute(|_| 20);
         assert!((1_000..1_500).contains(&busy_ms), "{busy_ms}");
     }
 
     #[test]
-    fn syncs_that_are_slow_for_their_bytes_alone_go_on() {
-        assert_eq!(in_a_minute(|_| 0), 1_200);
-        assert!(in_a_minute(|nth| nth % 4 * 30) > 500);
+    fn rate_follows_fastest_recent_sync() {
+        assert_eq!(syncs_per_minute(|_| 0), 1_200);
+        assert!(syncs_per_minute(|nth| nth % 4 * 30) > 500);
     }
 
     #[test]
-    fn no_early_sync_begins_during_another() {
-        let syncs = Syncs::new();
-        std::thread::sleep(COST_MIN * RARITY);
+    fn skips_early_sync_while_another_runs() {
+        let syncs = SyncTracker::new();
+        std::thread::sleep(MIN_SYNC_COST * EARLY_SYNC_INTERVAL_FACTOR);
         let mut second = None;
         let first = syncs.run_early(|| {
             second = Some(syncs.run_early(|| Err(Errno::IO)));
@@ -129,9 +129,9 @@ mod tests {
     }
 
     #[test]
-    fn an_early_sync_that_fails_counts_as_any_other() {
-        let syncs = Syncs::new();
-        std::thread::sleep(COST_MIN * RARITY);
+    fn early_sync_failure_is_recorded() {
+        let syncs = SyncTracker::new();
+        std::thread::sleep(MIN_SYNC_COST * EARLY_SYNC_INTERVAL_FACTOR);
         assert!(syncs.run_early(|| Err(Errno::IO)).is_err());
         assert!(syncs.failed());
     }

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::aligned::AlignedBuffer;
-use super::gather::Free;
-use crate::contract::Error;
+use super::gather::FreeList;
+use crate::api::Error;
 
 /// A thread that had nothing to do for so long ends, and its buffer with it.
-const IDLE_MAX: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes that a thread writes in one call.
 pub(super) const BUFFER_LEN: usize = 1 << 20;
 
@@ -23,15 +23,15 @@ pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
 /// A thread's own aligned buffer, made when first used.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadBuffer {
-    own: Option<AlignedBuffer>,
+    buffer: Option<AlignedBuffer>,
     /// Those that stages gather in, to stay as long as the thread does.
-    pub(super) lent: Option<Arc<Free>>,
+    pub(super) gather_buffers: Option<Arc<FreeList>>,
 }
 
 impl ThreadBuffer {
     /// The buffer, with whatever is in it.
     pub(crate) fn aligned(&mut self) -> &mut AlignedBuffer {
-        self.own
+        self.buffer
             .get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
     }
 }
@@ -45,9 +45,9 @@ pub(crate) struct Workers {
 
 struct Pool {
     name: String,
-    threads_max: usize,
+    max_threads: usize,
     state: Mutex<State>,
-    work: Condvar,
+    job_available: Condvar,
 }
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ struct State {
     idle: usize,
     // The jobs that run, by a number of their own, and since when.
     running: BTreeMap<u64, Instant>,
-    jobs_begun: u64,
+    jobs_started: u64,
     closed: bool,
 }
 
@@ -72,12 +72,12 @@ impl std::fmt::Debug for Pool {
 
 impl Workers {
     /// No threads yet; up to `threads_max`, named `name`, as work comes.
-    pub(crate) fn new(name: &str, threads_max: usize) -> Self {
+    pub(crate) fn new(name: &str, max_threads: usize) -> Self {
         let pool = Pool {
             name: name.to_owned(),
-            threads_max,
+            max_threads,
             state: Mutex::default(),
-            work: Condvar::new(),
+            job_available: Condvar::new(),
         };
         Self {
             pool: Arc::new(pool),
@@ -105,7 +105,7 @@ impl Workers {
 impl Drop for Workers {
     fn drop(&mut self) {
         self.pool.state.lock().closed = true;
-        self.pool.work.notify_all();
+        self.pool.job_available.notify_all();
     }
 }
 
@@ -125,12 +125,12 @@ fn submit(pool: &Arc<Pool>, job: Job) -> Result<(), Error> {
     state.queue.push_back(job);
     if state.queue.len() <= state.idle {
         drop(state);
-        pool.work.notify_one();
-    } else if state.threads < pool.threads_max {
-        let own = Arc::clone(pool);
+        pool.job_available.notify_one();
+    } else if state.threads < pool.max_threads {
+        let thread_pool = Arc::clone(pool);
         match thread::Builder::new()
             .name(pool.name.clone())
-            .spawn(move || work(&own))
+            .spawn(move || worker_loop(&thread_pool))
         {
             Ok(_) => state.threads += 1,
             Err(error) if state.threads == 0 => {
@@ -145,18 +145,18 @@ fn submit(pool: &Arc<Pool>, job: Job) -> Result<(), Error> {
 }
 
 /// The life of a thread.
-fn work(pool: &Pool) {
+fn worker_loop(pool: &Pool) {
     let mut buffer = ThreadBuffer::default();
     let mut state = pool.state.lock();
     loop {
         if let Some(job) = state.queue.pop_front() {
-            state.jobs_begun += 1;
-            let number = state.jobs_begun;
+            state.jobs_started += 1;
+            let number = state.jobs_started;
             state.running.insert(number, Instant::now());
             drop(state);
             // A panic ends the job; whoever waits for it finds its channel closed.
-            let ended = catch_unwind(AssertUnwindSafe(|| job(&mut buffer)));
-            if ended.is_err() {
+            let result = catch_unwind(AssertUnwindSafe(|| job(&mut buffer)));
+            if result.is_err() {
                 tracing::error!(pool = pool.name, "a job panicked");
             }
             state = pool.state.lock();
@@ -165,7 +165,10 @@ fn work(pool: &Pool) {
             break;
         } else {
             state.idle += 1;
-            let timed_out = pool.work.wait_for(&mut state, IDLE_MAX).timed_out();
+            let timed_out = pool
+                .job_available
+                .wait_for(&mut state, IDLE_TIMEOUT)
+                .timed_out();
             state.idle -= 1;
             if timed_out && state.queue.is_empty() {
                 break;
@@ -182,19 +185,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_run_at_the_same_time_up_to_the_bound() {
+    fn runs_jobs_concurrently_up_to_thread_limit() {
         let workers = Workers::new("test", 2);
         let (started, starts) = mpsc::channel();
-        let gates: Vec<mpsc::Sender<()>> = (0..3)
+        let releases: Vec<mpsc::Sender<()>> = (0..3)
             .map(|number| {
-                let (open, gate) = mpsc::channel::<()>();
+                let (release_tx, release_rx) = mpsc::channel::<()>();
                 let started = started.clone();
                 let job = move |_: &mut ThreadBuffer| {
                     started.send(number).unwrap();
-                    let _ = gate.recv();
+                    let _ = release_rx.recv();
                 };
                 workers.submit(Box::new(job)).unwrap();
-                open
+                release_tx
             })
             .collect();
         let mut first = [starts.recv().unwrap(), starts.recv().unwrap()];
@@ -202,12 +205,12 @@ mod tests {
         assert_eq!(first, [0, 1]);
         assert!(starts.try_recv().is_err(), "the third waits for a thread");
         assert!(workers.busy_for() > Duration::ZERO);
-        drop(gates);
+        drop(releases);
         assert_eq!(starts.recv(), Ok(2));
     }
 
     #[test]
-    fn a_panic_costs_one_job_and_no_thread() {
+    fn thread_survives_panicking_job() {
         let workers = Workers::new("test", 1);
         let (done, finished) = mpsc::channel();
         workers.submit(Box::new(|_| panic!("one job"))).unwrap();
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_queued_is_done_although_the_workers_are_dropped() {
+    fn queued_jobs_run_after_drop() {
         let workers = Workers::new("test", 1);
         let (done, finished) = mpsc::channel();
         for number in 0..10 {

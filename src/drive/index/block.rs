@@ -4,12 +4,12 @@
 use std::ops::Range;
 
 use super::varint;
-use crate::contract::Error;
+use crate::api::Error;
 
 /// Every that many entries a key stands whole, so that a search need not begin at the first.
-const RESTART_ENTRIES: u32 = 16;
+const RESTART_INTERVAL: u32 = 16;
 
-const DAMAGED: Error = Error::Corrupt("index block does not parse");
+const MALFORMED_BLOCK: Error = Error::Corrupt("index block does not parse");
 
 /// Collects entries into the bytes of a block.
 #[derive(Default)]
@@ -34,22 +34,22 @@ impl BlockBuilder {
     /// length does not fit 32 bits.
     pub(super) fn add(
         &mut self,
-        last: &[u8],
+        prev_key: &[u8],
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), Error> {
         let too_long = Error::Corrupt("index entry is too long");
         let len = |len: usize| u32::try_from(len).map_err(|_| too_long.clone());
-        let shared = if self.entries.is_multiple_of(RESTART_ENTRIES) {
+        let shared = if self.entries.is_multiple_of(RESTART_INTERVAL) {
             self.restarts.push(len(self.bytes.len())?);
             0
         } else {
-            shared_len(last, key)
+            common_prefix_len(prev_key, key)
         };
         let rest = key.get(shared..).unwrap_or_default();
-        varint::put(&mut self.bytes, len(shared)?);
-        varint::put(&mut self.bytes, len(rest.len())?);
-        varint::put(
+        varint::encode(&mut self.bytes, len(shared)?);
+        varint::encode(&mut self.bytes, len(rest.len())?);
+        varint::encode(
             &mut self.bytes,
             value.map_or(Ok(0), |value| len(value.len().saturating_add(1)))?,
         );
@@ -71,24 +71,24 @@ impl BlockBuilder {
 }
 
 /// How many bytes both begin with.
-pub(super) fn shared_len(left: &[u8], right: &[u8]) -> usize {
+pub(super) fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
     let limit = left.len().min(right.len());
-    let mut at = 0;
-    while let (Some(l), Some(r)) = (chunk(left, at), chunk(right, at)) {
+    let mut pos = 0;
+    while let (Some(l), Some(r)) = (read_word(left, pos), read_word(right, pos)) {
         if l != r {
-            return at + usize::try_from((l ^ r).trailing_zeros() / 8).unwrap_or(0);
+            return pos + usize::try_from((l ^ r).trailing_zeros() / 8).unwrap_or(0);
         }
-        at += 8;
+        pos += 8;
     }
-    while at < limit && left.get(at) == right.get(at) {
-        at += 1;
+    while pos < limit && left.get(pos) == right.get(pos) {
+        pos += 1;
     }
-    at
+    pos
 }
 
-fn chunk(bytes: &[u8], at: usize) -> Option<u64> {
+fn read_word(bytes: &[u8], pos: usize) -> Option<u64> {
     bytes
-        .get(at..)?
+        .get(pos..)?
         .first_chunk()
         .map(|chunk| u64::from_le_bytes(*chunk))
 }
@@ -113,11 +113,11 @@ struct Entry {
 
 impl BlockCursor {
     /// Stands before the first entry of `block`.
-    pub(super) fn enter(&mut self, block: &[u8]) -> Result<(), Error> {
-        let (rest, count) = block.split_last_chunk().ok_or(DAMAGED)?;
-        let restarts = usize::try_from(u32::from_le_bytes(*count)).map_err(|_| DAMAGED)?;
-        let table = restarts.checked_mul(4).ok_or(DAMAGED)?;
-        self.entries_end = rest.len().checked_sub(table).ok_or(DAMAGED)?;
+    pub(super) fn reset(&mut self, block: &[u8]) -> Result<(), Error> {
+        let (rest, count) = block.split_last_chunk().ok_or(MALFORMED_BLOCK)?;
+        let restarts = usize::try_from(u32::from_le_bytes(*count)).map_err(|_| MALFORMED_BLOCK)?;
+        let table = restarts.checked_mul(4).ok_or(MALFORMED_BLOCK)?;
+        self.entries_end = rest.len().checked_sub(table).ok_or(MALFORMED_BLOCK)?;
         self.restarts = restarts;
         self.next = 0;
         self.key.clear();
@@ -141,13 +141,13 @@ impl BlockCursor {
         if self.next >= self.entries_end {
             return Ok(false);
         }
-        let entry = self.entry(block, self.next).ok_or(DAMAGED)?;
+        let entry = self.parse_entry(block, self.next).ok_or(MALFORMED_BLOCK)?;
         if entry.shared > self.key.len() {
-            return Err(DAMAGED);
+            return Err(MALFORMED_BLOCK);
         }
         self.key.truncate(entry.shared);
         self.key
-            .extend_from_slice(block.get(entry.key.clone()).ok_or(DAMAGED)?);
+            .extend_from_slice(block.get(entry.key.clone()).ok_or(MALFORMED_BLOCK)?);
         self.next = entry
             .value
             .as_ref()
@@ -161,14 +161,14 @@ impl BlockCursor {
         let (mut low, mut high) = (0, self.restarts);
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.restart_key(block, middle).ok_or(DAMAGED)? <= key {
+            if self.restart_key(block, middle).ok_or(MALFORMED_BLOCK)? <= key {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
         self.next = match low.checked_sub(1) {
-            Some(restart) => self.restart(block, restart).ok_or(DAMAGED)?,
+            Some(restart) => self.restart_offset(block, restart).ok_or(MALFORMED_BLOCK)?,
             None => 0,
         };
         self.key.clear();
@@ -180,13 +180,13 @@ impl BlockCursor {
         Ok(false)
     }
 
-    fn restart(&self, block: &[u8], number: usize) -> Option<usize> {
-        let at = number.checked_mul(4)?.checked_add(self.entries_end)?;
-        usize::try_from(u32::from_le_bytes(*block.get(at..)?.first_chunk()?)).ok()
+    fn restart_offset(&self, block: &[u8], number: usize) -> Option<usize> {
+        let pos = number.checked_mul(4)?.checked_add(self.entries_end)?;
+        usize::try_from(u32::from_le_bytes(*block.get(pos..)?.first_chunk()?)).ok()
     }
 
     fn restart_key<'b>(&self, block: &'b [u8], number: usize) -> Option<&'b [u8]> {
-        let entry = self.entry(block, self.restart(block, number)?)?;
+        let entry = self.parse_entry(block, self.restart_offset(block, number)?)?;
         if entry.shared == 0 {
             block.get(entry.key)
         } else {
@@ -195,11 +195,11 @@ impl BlockCursor {
     }
 
     #[inline]
-    fn entry(&self, block: &[u8], at: usize) -> Option<Entry> {
-        let (shared, at) = varint::take(block, at)?;
-        let (rest, at) = varint::take(block, at)?;
-        let (value, at) = varint::take(block, at)?;
-        let key_end = at.checked_add(usize::try_from(rest).ok()?)?;
+    fn parse_entry(&self, block: &[u8], pos: usize) -> Option<Entry> {
+        let (shared, pos) = varint::decode(block, pos)?;
+        let (rest, pos) = varint::decode(block, pos)?;
+        let (value, pos) = varint::decode(block, pos)?;
+        let key_end = pos.checked_add(usize::try_from(rest).ok()?)?;
         let value = match value.checked_sub(1) {
             Some(len) => Some(key_end..key_end.checked_add(usize::try_from(len).ok()?)?),
             None => None,
@@ -208,7 +208,7 @@ impl BlockCursor {
         let shared = usize::try_from(shared).ok()?;
         (end <= self.entries_end).then_some(Entry {
             shared,
-            key: at..key_end,
+            key: pos..key_end,
             value,
         })
     }
@@ -219,33 +219,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shared_lengths_are_exact_at_every_offset() {
+    fn common_prefix_len_is_exact_at_every_offset() {
         for len in 0..40 {
             let left = vec![7u8; len];
             for differ in 0..len {
                 let mut right = left.clone();
                 right[differ] = 9;
-                assert_eq!(shared_len(&left, &right), differ);
+                assert_eq!(common_prefix_len(&left, &right), differ);
             }
-            assert_eq!(shared_len(&left, &[7; 24]), len.min(24));
+            assert_eq!(common_prefix_len(&left, &[7; 24]), len.min(24));
         }
     }
 
     #[test]
-    fn every_key_is_found_and_every_gap_leads_to_the_next() {
+    fn seek_finds_key_or_its_successor() {
         let mut builder = BlockBuilder::default();
         let keys: Vec<String> = (0..200)
             .map(|n| format!("bucket/key-{:04}", 2 * n))
             .collect();
-        let mut last = String::new();
+        let mut prev_key = String::new();
         for key in &keys {
             let value = if key.ends_with('4') {
                 None
             } else {
                 Some(key.as_bytes())
             };
-            builder.add(last.as_bytes(), key.as_bytes(), value).unwrap();
-            last.clone_from(key);
+            builder
+                .add(prev_key.as_bytes(), key.as_bytes(), value)
+                .unwrap();
+            prev_key.clone_from(key);
         }
         let mut block = Vec::new();
         let len = builder.len();
@@ -253,8 +255,8 @@ mod tests {
         assert_eq!(len, block.len());
         assert!(builder.is_empty());
         let mut cursor = BlockCursor::default();
-        cursor.enter(&block).unwrap();
-        for (at, key) in keys.iter().enumerate() {
+        cursor.reset(&block).unwrap();
+        for (pos, key) in keys.iter().enumerate() {
             assert!(cursor.seek(&block, key.as_bytes()).unwrap());
             assert_eq!(cursor.key(), key.as_bytes());
             let value = cursor.value().map(|range| &block[range]);
@@ -268,20 +270,20 @@ mod tests {
             );
             let after = format!("{key}+");
             let found = cursor.seek(&block, after.as_bytes()).unwrap();
-            assert_eq!(found, at + 1 < keys.len());
+            assert_eq!(found, pos + 1 < keys.len());
             if found {
-                assert_eq!(cursor.key(), keys[at + 1].as_bytes());
+                assert_eq!(cursor.key(), keys[pos + 1].as_bytes());
             }
         }
     }
 
     #[test]
-    fn junk_is_an_error_and_no_panic() {
+    fn malformed_block_does_not_panic() {
         let mut cursor = BlockCursor::default();
         for len in 0..64 {
             for byte in [0u8, 1, 4, 0x7f, 0x80, 0xff] {
                 let block = vec![byte; len];
-                if cursor.enter(&block).is_ok() {
+                if cursor.reset(&block).is_ok() {
                     let _ = cursor.seek(&block, b"k");
                     while let Ok(true) = cursor.advance(&block) {}
                 }

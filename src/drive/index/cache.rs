@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::seal::RunId;
+use super::encryption::RunId;
 
 const SHARDS: usize = 8;
 
-type BlockName = (RunId, u64);
+type BlockId = (RunId, u64);
 
 /// A cache of blocks for all runs of a drive. Evicts by the clock rule: a block that was used
 /// since the hand last passed stays for another round.
@@ -19,25 +19,25 @@ pub(crate) struct BlockCache {
 
 #[derive(Default)]
 struct Shard {
-    bytes_max: usize,
+    max_bytes: usize,
     bytes: usize,
-    places: HashMap<BlockName, usize>,
+    slot_by_id: HashMap<BlockId, usize>,
     slots: Vec<Slot>,
-    hand: usize,
+    harness: usize,
 }
 
 struct Slot {
-    name: BlockName,
+    id: BlockId,
     block: Arc<[u8]>,
-    used: bool,
+    referenced: bool,
 }
 
 impl BlockCache {
     /// A cache that holds at most about `bytes_max` bytes of blocks.
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         let shard = || {
             Mutex::new(Shard {
-                bytes_max: bytes_max / SHARDS,
+                max_bytes: max_bytes / SHARDS,
                 ..Shard::default()
             })
         };
@@ -47,11 +47,11 @@ impl BlockCache {
     }
 
     /// The block, if it is here.
-    pub(super) fn find(&self, run: RunId, block: u64) -> Option<Arc<[u8]>> {
+    pub(super) fn get(&self, run: RunId, block: u64) -> Option<Arc<[u8]>> {
         let mut shard = self.shard(block).lock();
-        let at = *shard.places.get(&(run, block))?;
-        let slot = shard.slots.get_mut(at)?;
-        slot.used = true;
+        let index = *shard.slot_by_id.get(&(run, block))?;
+        let slot = shard.slots.get_mut(index)?;
+        slot.referenced = true;
         Some(Arc::clone(&slot.block))
     }
 
@@ -66,42 +66,42 @@ impl BlockCache {
 }
 
 impl Shard {
-    fn insert(&mut self, name: BlockName, block: &Arc<[u8]>) {
-        if block.len() > self.bytes_max || self.places.contains_key(&name) {
+    fn insert(&mut self, id: BlockId, block: &Arc<[u8]>) {
+        if block.len() > self.max_bytes || self.slot_by_id.contains_key(&id) {
             return;
         }
-        while self.bytes + block.len() > self.bytes_max && !self.slots.is_empty() {
+        while self.bytes + block.len() > self.max_bytes && !self.slots.is_empty() {
             self.evict_one();
         }
         self.bytes += block.len();
-        self.places.insert(name, self.slots.len());
+        self.slot_by_id.insert(id, self.slots.len());
         self.slots.push(Slot {
-            name,
+            id,
             block: Arc::clone(block),
-            used: false,
+            referenced: false,
         });
     }
 
     fn evict_one(&mut self) {
         loop {
-            self.hand = if self.hand >= self.slots.len() {
+            self.harness = if self.harness >= self.slots.len() {
                 0
             } else {
-                self.hand
+                self.harness
             };
-            let slot = &mut self.slots[self.hand];
-            if !std::mem::take(&mut slot.used) {
+            let slot = &mut self.slots[self.harness];
+            if !std::mem::take(&mut slot.referenced) {
                 break;
             }
-            self.hand += 1;
+            self.harness += 1;
         }
-        let gone = self.slots.swap_remove(self.hand);
-        self.bytes -= gone.block.len();
-        self.places.remove(&gone.name);
-        if let Some(moved) = self.slots.get(self.hand) {
-            self.places.insert(moved.name, self.hand);
+        let evicted = self.slots.swap_remove(self.harness);
+        self.bytes -= evicted.block.len();
+        self.slot_by_id.remove(&evicted.id);
+        if let Some(moved) = self.slots.get(self.harness) {
+            self.slot_by_id.insert(moved.id, self.harness);
         }
-        self.hand += 1;
+        self.harness += 1;
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_holds_and_used_blocks_stay() {
+    fn respects_size_limit_and_keeps_referenced_blocks() {
         let cache = BlockCache::new(SHARDS * 1000);
         let block = |byte: u8| -> Arc<[u8]> { vec![byte; 100].into() };
         for number in 0..400u64 {
@@ -121,20 +121,20 @@ mod tests {
             );
             assert!(
                 cache
-                    .find(RunId(1), 3)
+                    .get(RunId(1), 3)
                     .is_some_and(|found| number < 3 || found[0] == 3)
                     || number < 3
             );
             let bytes: usize = cache.shards.iter().map(|shard| shard.lock().bytes).sum();
             assert!(bytes <= SHARDS * 1000);
         }
-        assert!(cache.find(RunId(2), 3).is_none(), "another run's block");
+        assert!(cache.get(RunId(2), 3).is_none(), "another run's block");
         for number in 0..400u64 {
-            if let Some(found) = cache.find(RunId(1), number) {
+            if let Some(found) = cache.get(RunId(1), number) {
                 assert_eq!(u64::from(found[0]), number % 256);
             }
         }
         cache.insert(RunId(1), 1000, &vec![0; 1001].into());
-        assert!(cache.find(RunId(1), 1000).is_none(), "larger than a shard");
+        assert!(cache.get(RunId(1), 1000).is_none(), "larger than a shard");
     }
 }

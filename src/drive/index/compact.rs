@@ -3,58 +3,60 @@
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::merge::Merge;
+use super::merge::MergeIter;
 use super::meta::RunMeta;
-use super::run::{Access, Piece, Run};
+use super::run::{ReadMode, Run, SalvageItem};
 use super::writer::RunWriter;
-use crate::contract::Error;
+use crate::api::Error;
 
 /// Runs of about one size are merged once there are this many of them.
 const FAN_OUT: usize = 8;
 /// Runs up to this size count as the smallest, whatever their size.
-const SMALL_BYTES: u64 = 4 * 1024 * 1024;
+const BASE_TIER_BYTES: u64 = 4 * 1024 * 1024;
 /// With more runs than this, the cheapest merge is done though no size has enough of them.
-const RUNS_MAX: usize = 20;
+const MAX_RUNS: usize = 20;
 /// Marks in this part of all entries (and no fewer than `MARKS_MIN`) call for a merge of all.
-const MARKS_PART: u64 = 3;
-const MARKS_MIN: u64 = 10_000;
+const DELETION_SHARE_DIVISOR: u64 = 3;
+const MIN_DELETIONS: u64 = 10_000;
 
 /// Which adjacent runs to merge next, if any; `runs` come newest first.
-pub(crate) fn pick(runs: &[RunMeta]) -> Option<Range<usize>> {
+pub(crate) fn pick_compaction(runs: &[RunMeta]) -> Option<Range<usize>> {
     let tiers: Vec<u32> = runs.iter().map(|run| tier(run.bytes)).collect();
     let top = tiers.iter().max().copied().unwrap_or(0);
-    let by_size = (0..=top).find_map(|tier| stretch(&tiers, tier));
+    let by_size = (0..=top).find_map(|tier| pick_in_tier(&tiers, tier));
     by_size
-        .or_else(|| full_of_marks(runs))
-        .or_else(|| cheapest(runs))
+        .or_else(|| pick_by_deletions(runs))
+        .or_else(|| pick_cheapest(runs))
 }
 
 fn tier(bytes: u64) -> u32 {
-    (bytes / SMALL_BYTES)
+    (bytes / BASE_TIER_BYTES)
         .checked_ilog(FAN_OUT as u64)
         .map_or(0, |log| log + 1)
 }
 
 /// Neighbours of which enough are of that tier and none is above it; smaller ones go along.
-fn stretch(tiers: &[u32], tier: u32) -> Option<Range<usize>> {
+fn pick_in_tier(tiers: &[u32], tier: u32) -> Option<Range<usize>> {
     let mut from = 0;
-    let ends = (0..=tiers.len()).filter(|at| tiers.get(*at).is_none_or(|one| *one > tier));
+    let ends =
+        (0..=tiers.len()).filter(|index| tiers.get(*index).is_none_or(|run_tier| *run_tier > tier));
     ends.map(|end| std::mem::replace(&mut from, end + 1)..end)
         .find(|range| {
-            let stretch = tiers.get(range.clone()).unwrap_or_default();
-            stretch.iter().filter(|one| **one == tier).count() >= FAN_OUT
+            let window = tiers.get(range.clone()).unwrap_or_default();
+            window.iter().filter(|run_tier| **run_tier == tier).count() >= FAN_OUT
         })
 }
 
-fn full_of_marks(runs: &[RunMeta]) -> Option<Range<usize>> {
-    let marks: u64 = runs.iter().map(|run| run.marks).sum();
+fn pick_by_deletions(runs: &[RunMeta]) -> Option<Range<usize>> {
+    let deletions: u64 = runs.iter().map(|run| run.deletions).sum();
     let entries: u64 = runs.iter().map(|run| run.entries).sum();
-    (marks >= MARKS_MIN && marks >= entries / MARKS_PART).then_some(0..runs.len())
+    (deletions >= MIN_DELETIONS && deletions >= entries / DELETION_SHARE_DIVISOR)
+        .then_some(0..runs.len())
 }
 
 /// With too many runs: the neighbours whose merge writes the fewest bytes for each run saved.
-fn cheapest(runs: &[RunMeta]) -> Option<Range<usize>> {
-    if runs.len() <= RUNS_MAX {
+fn pick_cheapest(runs: &[RunMeta]) -> Option<Range<usize>> {
+    if runs.len() <= MAX_RUNS {
         return None;
     }
     let windows = (0..runs.len()).flat_map(|from| (from + 2..=runs.len()).map(move |to| from..to));
@@ -80,7 +82,7 @@ pub(crate) enum Depth {
 
 /// What becomes of a row in a merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum FilterDecision {
     /// It stays.
     Keep,
     /// It is gone: no reader wants it any more.
@@ -101,12 +103,12 @@ pub(crate) fn compact(
     inputs: &[Arc<Run>],
     depth: Depth,
     mut writer: RunWriter,
-    mut filter: impl FnMut(&[u8], &[u8]) -> Result<Verdict, Error>,
+    mut filter: impl FnMut(&[u8], &[u8]) -> Result<FilterDecision, Error>,
 ) -> Result<RunMeta, Error> {
-    let mut merge = Merge::new([], inputs, &[], Access::Scan)?;
+    let mut merge = MergeIter::new([], inputs, &[], ReadMode::Scan)?;
     while let Some((key, value)) = merge.next_entry()? {
         let kept = match value {
-            Some(value) if filter(key, value)? == Verdict::Keep => Some(value),
+            Some(value) if filter(key, value)? == FilterDecision::Keep => Some(value),
             _ => None,
         };
         if kept.is_some() || depth == Depth::Above {
@@ -117,10 +119,10 @@ pub(crate) fn compact(
 }
 
 /// Copies a run of which a block could not be read, if all can now.
-pub(crate) fn copy_whole(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Error> {
-    run.pieces(|piece| match piece {
-        Piece::Entry(key, value) => writer.add(key, value),
-        Piece::Gap(.., error) => Err(error),
+pub(crate) fn copy_run(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Error> {
+    run.for_each_salvageable(|item| match item {
+        SalvageItem::Entry(key, value) => writer.add(key, value),
+        SalvageItem::Gap(.., error) => Err(error),
     })?;
     writer.finish()
 }
@@ -129,30 +131,30 @@ pub(crate) fn copy_whole(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Er
 /// the runs below, newest first, have of its keys is hidden, lest it come back.
 pub(crate) fn salvage(
     run: &Run,
-    below: &[Arc<Run>],
+    older_runs: &[Arc<Run>],
     mut writer: RunWriter,
 ) -> Result<RunMeta, Error> {
-    run.pieces(|piece| match piece {
-        Piece::Entry(key, value) => writer.add(key, value),
-        Piece::Gap(from, end, _) => hide(below, from, end, &mut writer),
+    run.for_each_salvageable(|item| match item {
+        SalvageItem::Entry(key, value) => writer.add(key, value),
+        SalvageItem::Gap(from, end, _) => write_deletions(older_runs, from, end, &mut writer),
     })?;
     writer.finish()
 }
 
-fn hide(
+fn write_deletions(
     runs: &[Arc<Run>],
     from: &[u8],
     end: Bound<&[u8]>,
     writer: &mut RunWriter,
 ) -> Result<(), Error> {
-    let mut merge = Merge::new([], runs, from, Access::Scan)?;
+    let mut merge = MergeIter::new([], runs, from, ReadMode::Scan)?;
     while let Some((key, _)) = merge.next()? {
-        let beyond = match end {
+        let past_end = match end {
             Bound::Included(last) => key > last,
             Bound::Excluded(end) => key >= end,
             Bound::Unbounded => false,
         };
-        if beyond {
+        if past_end {
             break;
         }
         writer.add(key, None)?;
@@ -163,13 +165,13 @@ fn hide(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index::seal::RunId;
+    use crate::index::encryption::RunId;
 
     fn runs(sizes: &[u64]) -> Vec<RunMeta> {
         let run = |bytes: &u64| RunMeta {
             id: RunId(0),
             entries: bytes / 150,
-            marks: 0,
+            deletions: 0,
             bytes: *bytes,
             first: [].into(),
             last: [].into(),
@@ -178,49 +180,53 @@ mod tests {
     }
 
     #[test]
-    fn eight_of_a_size_are_merged_and_fewer_are_left() {
+    fn merges_only_when_tier_has_eight_runs() {
         const MIB: u64 = 1 << 20;
-        assert_eq!(pick(&runs(&[])), None);
-        assert_eq!(pick(&runs(&[MIB; 7])), None);
-        assert_eq!(pick(&runs(&[MIB; 8])), Some(0..8));
+        assert_eq!(pick_compaction(&runs(&[])), None);
+        assert_eq!(pick_compaction(&runs(&[MIB; 7])), None);
+        assert_eq!(pick_compaction(&runs(&[MIB; 8])), Some(0..8));
         let mut sizes = vec![3 * MIB; 8];
         sizes.extend([900 * MIB, 9000 * MIB]);
-        assert_eq!(pick(&runs(&sizes)), Some(0..8));
+        assert_eq!(pick_compaction(&runs(&sizes)), Some(0..8));
         let mut sizes = vec![3 * MIB; 5];
         sizes.extend([40 * MIB; 8]);
         assert_eq!(
-            pick(&runs(&sizes)),
+            pick_compaction(&runs(&sizes)),
             Some(0..13),
             "small ones in front go along"
         );
         let sizes = [9000, 1, 1, 1, 1, 1, 1, 1, 1, 700].map(|size| size * MIB);
-        assert_eq!(pick(&runs(&sizes)), Some(1..9), "never across a larger one");
+        assert_eq!(
+            pick_compaction(&runs(&sizes)),
+            Some(1..9),
+            "never across a larger one"
+        );
     }
 
     #[test]
-    fn marks_that_pile_up_are_merged_away() {
-        let mut some = runs(&[900 << 20, 1 << 30]);
-        some[0].marks = 2_000_000;
-        assert_eq!(pick(&some), None);
-        some[0].marks = 6_000_000;
-        assert_eq!(pick(&some), Some(0..2));
+    fn merges_all_runs_when_deletions_accumulate() {
+        let mut metas = runs(&[900 << 20, 1 << 30]);
+        metas[0].deletions = 2_000_000;
+        assert_eq!(pick_compaction(&metas), None);
+        metas[0].deletions = 6_000_000;
+        assert_eq!(pick_compaction(&metas), Some(0..2));
     }
 
     #[test]
-    fn flushing_for_ever_keeps_few_runs_and_writes_each_byte_a_few_times() {
+    fn run_count_and_write_amplification_stay_bounded() {
         let flush = 8u64 << 20;
-        let (mut sizes, mut written, mut most) = (Vec::new(), 0u64, 0);
+        let (mut sizes, mut written, mut peak_runs) = (Vec::new(), 0u64, 0);
         for _ in 0..4000 {
             sizes.insert(0, flush);
-            while let Some(range) = pick(&runs(&sizes)) {
+            while let Some(range) = pick_compaction(&runs(&sizes)) {
                 assert!(range.len() >= 2);
                 let merged: u64 = sizes[range.clone()].iter().sum();
                 written += merged;
                 sizes.splice(range, [merged]);
             }
-            most = most.max(sizes.len());
+            peak_runs = peak_runs.max(sizes.len());
         }
-        assert!(most <= RUNS_MAX, "{most} runs");
+        assert!(peak_runs <= MAX_RUNS, "{peak_runs} runs");
         let factor = written as f64 / (4000 * flush) as f64;
         assert!(factor < 6.0, "each byte was merged {factor} times");
     }

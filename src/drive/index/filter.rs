@@ -1,26 +1,26 @@
 //! Which registers a run surely does not hold: a Bloom filter whose questions touch one cache
 //! line each.
 
-use super::seal::RegisterHash;
+use super::encryption::FilterHash;
 
 const LINE_WORDS: usize = 8;
 const LINE_BITS: u64 = 512;
-const REGISTER_BITS: u64 = 10;
+const BITS_PER_KEY: u64 = 10;
 const PROBES: u32 = 6;
 /// A filter made for too many registers can be halved as often as this is divisible by two.
 const LINES_STEP: u64 = 16;
 
 /// A blocked Bloom filter: about one absent register in a hundred is let through.
-pub(super) struct Filter {
+pub(super) struct BloomFilter {
     lines: Vec<[u64; LINE_WORDS]>,
-    registers: u64,
+    key_count: u64,
 }
 
-impl Filter {
+impl BloomFilter {
     /// An empty filter for at most that many registers (more only make it less sharp).
-    pub(super) fn new(registers_max: u64) -> Self {
-        let lines = registers_max
-            .saturating_mul(REGISTER_BITS)
+    pub(super) fn new(max_keys: u64) -> Self {
+        let lines = max_keys
+            .saturating_mul(BITS_PER_KEY)
             .div_ceil(LINE_BITS)
             .max(1);
         let lines = if lines < LINES_STEP {
@@ -31,15 +31,15 @@ impl Filter {
         let lines = usize::try_from(lines).unwrap_or(usize::MAX);
         Self {
             lines: vec![[0; LINE_WORDS]; lines],
-            registers: 0,
+            key_count: 0,
         }
     }
 
     /// Adds a register that was not added yet.
-    pub(super) fn insert(&mut self, hash: RegisterHash) {
-        self.registers += 1;
-        let at = line_of(hash, self.lines.len());
-        if let Some(line) = self.lines.get_mut(at) {
+    pub(super) fn insert(&mut self, hash: FilterHash) {
+        self.key_count += 1;
+        let index = line_index(hash, self.lines.len());
+        if let Some(line) = self.lines.get_mut(index) {
             for (word, bit) in probes(hash) {
                 line[word] |= bit;
             }
@@ -48,8 +48,8 @@ impl Filter {
 
     /// `false` if the register was surely not added.
     #[inline]
-    pub(super) fn may_contain(&self, hash: RegisterHash) -> bool {
-        match self.lines.get(line_of(hash, self.lines.len())) {
+    pub(super) fn may_contain(&self, hash: FilterHash) -> bool {
+        match self.lines.get(line_index(hash, self.lines.len())) {
             Some(line) => probes(hash).all(|(word, bit)| line[word] & bit != 0),
             None => true,
         }
@@ -59,14 +59,14 @@ impl Filter {
     pub(super) fn shrink(&mut self) {
         while self.lines.len().is_multiple_of(2) {
             let half = self.lines.len() / 2;
-            if self.registers * REGISTER_BITS > u64::try_from(half).unwrap_or(0) * LINE_BITS {
+            if self.key_count * BITS_PER_KEY > u64::try_from(half).unwrap_or(0) * LINE_BITS {
                 return;
             }
             // Neighbours merge: a register's line is its place scaled to the number of lines.
-            for at in 0..half {
-                let other = self.lines[2 * at + 1];
-                self.lines[at] = self.lines[2 * at];
-                for (word, other) in self.lines[at].iter_mut().zip(other) {
+            for index in 0..half {
+                let other = self.lines[2 * index + 1];
+                self.lines[index] = self.lines[2 * index];
+                for (word, other) in self.lines[index].iter_mut().zip(other) {
                     *word |= other;
                 }
             }
@@ -96,19 +96,19 @@ impl Filter {
         };
         Some(Self {
             lines: lines.iter().map(read).collect(),
-            registers: 0,
+            key_count: 0,
         })
     }
 }
 
 #[inline]
-fn line_of(hash: RegisterHash, lines: usize) -> usize {
-    let scaled = u128::from(hash.place) * u128::try_from(lines).unwrap_or(0);
+fn line_index(hash: FilterHash, lines: usize) -> usize {
+    let scaled = u128::from(hash.line) * u128::try_from(lines).unwrap_or(0);
     usize::try_from(scaled >> 64).unwrap_or(0)
 }
 
 #[inline]
-fn probes(hash: RegisterHash) -> impl Iterator<Item = (usize, u64)> {
+fn probes(hash: FilterHash) -> impl Iterator<Item = (usize, u64)> {
     (0..PROBES).map(move |probe| {
         let bit = (hash.bits >> (9 * probe)) & (LINE_BITS - 1);
         (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))
@@ -119,36 +119,39 @@ fn probes(hash: RegisterHash) -> impl Iterator<Item = (usize, u64)> {
 mod tests {
     use super::*;
 
-    fn hash(number: u64) -> RegisterHash {
-        let seal = crate::index::testing::seal();
-        seal.register_hash(&number.to_le_bytes())
+    fn hash(number: u64) -> FilterHash {
+        let run_keys = crate::index::testing::test_run_keys();
+        run_keys.filter_hash(&number.to_le_bytes())
     }
 
     #[test]
-    fn what_was_added_is_found_and_little_else() {
-        for (made_for, added) in [(1, 1), (20_000, 20_000), (20_000, 9_000), (200_000, 700)] {
-            let mut filter = Filter::new(made_for);
+    fn has_no_false_negatives_and_few_false_positives() {
+        for (capacity, added) in [(1, 1), (20_000, 20_000), (20_000, 9_000), (200_000, 700)] {
+            let mut filter = BloomFilter::new(capacity);
             (0..added).for_each(|number| filter.insert(hash(number)));
             filter.shrink();
             let mut bytes = Vec::new();
             filter.write_to(&mut bytes);
-            let filter = Filter::from_bytes(&bytes).unwrap();
+            let filter = BloomFilter::from_bytes(&bytes).unwrap();
             assert!((0..added).all(|number| filter.may_contain(hash(number))));
-            let wrong = (1_000_000..1_020_000)
+            let false_positives = (1_000_000..1_020_000)
                 .filter(|n| filter.may_contain(hash(*n)))
                 .count();
-            assert!(wrong < 600, "{wrong} of 20000 for {made_for}, {added}");
+            assert!(
+                false_positives < 600,
+                "{false_positives} of 20000 for {capacity}, {added}"
+            );
         }
     }
 
     #[test]
-    fn a_filter_made_too_large_shrinks() {
-        let mut filter = Filter::new(100_000);
+    fn oversized_filter_shrinks() {
+        let mut filter = BloomFilter::new(100_000);
         (0..12_000).for_each(|number| filter.insert(hash(number)));
         filter.shrink();
         let bits = u64::try_from(filter.lines.len()).unwrap() * LINE_BITS;
         assert!((10 * 12_000..=20 * 12_000).contains(&bits), "{bits}");
-        assert!(Filter::from_bytes(&[]).is_none());
-        assert!(Filter::from_bytes(&[0; 65]).is_none());
+        assert!(BloomFilter::from_bytes(&[]).is_none());
+        assert!(BloomFilter::from_bytes(&[0; 65]).is_none());
     }
 }

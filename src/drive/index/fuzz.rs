@@ -10,16 +10,16 @@ use std::sync::Arc;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::block::{BlockBuilder, BlockCursor};
+use super::encryption::Section;
 use super::run::Footer;
-use super::seal::Section;
-use super::{Access, BlockCache, Run, RunId, RunMeta, RunSeal, varint};
+use super::{BlockCache, ReadMode, Run, RunId, RunKeys, RunMeta, varint};
 use crate::fuzz::plaintext_keys;
 
 type Entries = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 fn read_entries(block: &[u8]) -> Option<Entries> {
     let (mut cursor, mut entries) = (BlockCursor::default(), Entries::new());
-    cursor.enter(block).ok()?;
+    cursor.reset(block).ok()?;
     while cursor.advance(block).ok()? {
         let value = cursor.value().map(|range| block[range].to_vec());
         entries.push((cursor.key().to_vec(), value));
@@ -31,7 +31,7 @@ fn read_entries(block: &[u8]) -> Option<Entries> {
 pub fn index_block(input: &[u8]) -> Option<()> {
     let mut entries = read_entries(input)?;
     let mut cursor = BlockCursor::default();
-    cursor.enter(input).ok()?;
+    cursor.reset(input).ok()?;
     for (key, _) in entries.iter().take(32) {
         if cursor.seek(input, key) == Ok(true) {
             assert!(cursor.key() >= key.as_slice());
@@ -47,7 +47,7 @@ pub fn index_block(input: &[u8]) -> Option<()> {
     }
     builder.finish_into(&mut block);
     assert_eq!(read_entries(&block).as_ref(), Some(&entries));
-    assert_eq!(cursor.enter(&block), Ok(()));
+    assert_eq!(cursor.reset(&block), Ok(()));
     for (key, _) in &entries {
         assert_eq!(cursor.seek(&block, key), Ok(true));
         assert_eq!(cursor.key(), key);
@@ -59,11 +59,11 @@ pub fn index_block(input: &[u8]) -> Option<()> {
 ///
 /// The input is a list of fields, each behind its length: a mask that is XORed into the footer,
 /// the filter, the start of the block index, and then the first key and the bytes of each block.
-fn assemble_run(input: &[u8], seal: &RunSeal) -> Option<(Vec<u8>, RunMeta)> {
-    let mut at = 0;
+fn assemble_run(input: &[u8], run_keys: &RunKeys) -> Option<(Vec<u8>, RunMeta)> {
+    let mut pos = 0;
     let mut next_field = || {
-        let (field, next) = varint::take_bytes(input, at)?;
-        at = next;
+        let (field, next) = varint::decode_bytes(input, pos)?;
+        pos = next;
         Some(field)
     };
     let (mask, filter, mut index) = (next_field()?, next_field()?, next_field()?.to_vec());
@@ -71,20 +71,20 @@ fn assemble_run(input: &[u8], seal: &RunSeal) -> Option<(Vec<u8>, RunMeta)> {
     let mut append = |section, bytes: &[u8]| {
         let start = file.len();
         file.extend(bytes);
-        seal.run_key(id).seal(section, &mut file, start);
+        run_keys.cipher(id).encrypt(section, &mut file, start);
         (start as u64, (file.len() - start) as u64)
     };
     while let (Some(first), Some(block)) = (next_field(), next_field()) {
-        varint::put(&mut index, first.len() as u32);
+        varint::encode(&mut index, first.len() as u32);
         index.extend(first);
-        varint::put(&mut index, append(Section::Block(blocks), block).1 as u32);
+        varint::encode(&mut index, append(Section::Block(blocks), block).1 as u32);
         blocks += 1;
     }
     let (filter_offset, filter_len) = append(Section::Filter, filter);
     let footer = Footer {
         id,
         entries: 1,
-        marks: 0,
+        deletions: 0,
         blocks,
         filter_offset,
         filter_len,
@@ -93,12 +93,12 @@ fn assemble_run(input: &[u8], seal: &RunSeal) -> Option<(Vec<u8>, RunMeta)> {
     let mut masked = footer.to_bytes();
     masked.iter_mut().zip(mask).for_each(|(a, b)| *a ^= b);
     append(Section::Footer, &masked);
-    let (first, at) = varint::take_bytes(&index, 0).unwrap_or_default();
-    let (last, _) = varint::take_bytes(&index, at).unwrap_or_default();
+    let (first, pos) = varint::decode_bytes(&index, 0).unwrap_or_default();
+    let (last, _) = varint::decode_bytes(&index, pos).unwrap_or_default();
     let meta = RunMeta {
         id,
         entries: footer.entries,
-        marks: footer.marks,
+        deletions: footer.deletions,
         bytes: file.len() as u64,
         first: first.into(),
         last: last.into(),
@@ -108,19 +108,19 @@ fn assemble_run(input: &[u8], seal: &RunSeal) -> Option<(Vec<u8>, RunMeta)> {
 
 /// Opens, verifies, searches and scans a run file that is held in memory.
 pub fn index_run(input: &[u8]) -> Option<()> {
-    let seal = RunSeal::new(&plaintext_keys());
-    let (bytes, meta) = assemble_run(input, &seal)?;
+    let run_keys = RunKeys::new(&plaintext_keys());
+    let (bytes, meta) = assemble_run(input, &run_keys)?;
     let mut file = File::from(memfd_create("run", MemfdFlags::CLOEXEC).expect("memfd_create"));
     file.write_all(&bytes).expect("write to a memfd");
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let cache = Arc::new(BlockCache::new(1 << 20));
-    let run = Arc::new(Run::open(Path::new(&path), &meta, &seal, cache).ok()?);
+    let run = Arc::new(Run::open(Path::new(&path), &meta, &run_keys, cache).ok()?);
 
     let _ = run.verify(|| ControlFlow::Continue(()));
     let _ = run.damaged_ranges();
-    run.may_contain(seal.register_hash(&meta.first));
+    run.may_contain(run_keys.filter_hash(&meta.first));
     run.has_readable_entry(&meta.last);
-    let (mut iter, mut entries) = (run.iter_from(b"", Access::Scan).ok()?, 0);
+    let (mut iter, mut entries) = (run.iter_from(b"", ReadMode::Scan).ok()?, 0);
     while iter.advance().ok()? {
         entries += 1;
         assert!(iter.key().is_some() && entries < bytes.len());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 /// What an entry costs in memory beside its bytes: map node, two boxes, allocator.
-const ENTRY_COST: usize = 96;
+const ENTRY_OVERHEAD: usize = 96;
 
 /// An ordered table in memory. The engine holds it behind a lock, fills it, and once it is full
 /// starts another; readers keep the old one alive as long as they need it.
@@ -28,7 +28,7 @@ impl Memtable {
                 *old = value.map(Into::into);
             }
             None => {
-                self.bytes += key.len() + ENTRY_COST;
+                self.bytes += key.len() + ENTRY_OVERHEAD;
                 self.entries.insert(key.into(), value.map(Into::into));
             }
         }
@@ -59,13 +59,13 @@ impl Memtable {
             .map(|(key, value)| (&**key, value.as_deref()))
     }
 
-    fn copy(&self, from: Bound<&[u8]>, entries_max: usize, page: &mut Page) {
+    fn copy_page(&self, from: Bound<&[u8]>, max_entries: usize, page: &mut Page) {
         page.bytes.clear();
         page.entries.clear();
         for (key, value) in self
             .entries
             .range::<[u8], _>((from, Bound::Unbounded))
-            .take(entries_max)
+            .take(max_entries)
         {
             let key = page.append(key);
             let value = value.as_ref().map(|value| page.append(value));
@@ -98,8 +98,8 @@ impl Page {
 pub(crate) struct MemIter {
     table: Arc<RwLock<Memtable>>,
     page: Page,
-    at: usize,
-    entries_max: usize,
+    pos: usize,
+    max_entries: usize,
 }
 
 impl MemIter {
@@ -108,12 +108,12 @@ impl MemIter {
 
     /// A cursor on the first entry whose key is not below `key`.
     pub(crate) fn new(table: Arc<RwLock<Memtable>>, key: &[u8]) -> Self {
-        let entries_max = Self::PAGE_ENTRIES.start;
+        let max_entries = Self::PAGE_ENTRIES.start;
         let mut iter = Self {
             table,
             page: Page::default(),
-            at: 0,
-            entries_max,
+            pos: 0,
+            max_entries,
         };
         iter.fill(Bound::Included(key));
         iter
@@ -121,49 +121,50 @@ impl MemIter {
 
     /// The key of the entry stood on; `None` at the end.
     pub(super) fn key(&self) -> Option<&[u8]> {
-        let (key, _) = self.page.entries.get(self.at)?;
+        let (key, _) = self.page.entries.get(self.pos)?;
         self.page.bytes.get(key.clone())
     }
 
     /// The value of the entry stood on; `None` for a mark (and at the end).
     pub(super) fn value(&self) -> Option<&[u8]> {
-        let (_, value) = self.page.entries.get(self.at)?;
+        let (_, value) = self.page.entries.get(self.pos)?;
         self.page.bytes.get(value.clone()?)
     }
 
     /// Goes to the next entry; `false` at the end.
     pub(super) fn advance(&mut self) -> bool {
-        self.at += 1;
-        if self.at == self.page.entries.len() && self.at == self.entries_max {
+        self.pos += 1;
+        if self.pos == self.page.entries.len() && self.pos == self.max_entries {
             let last = self
                 .page
                 .entries
                 .last()
                 .map_or(0..0, |(key, _)| key.clone());
             let last = self.page.bytes.get(last).unwrap_or_default().to_vec();
-            self.entries_max = (self.entries_max * 4).min(Self::PAGE_ENTRIES.end);
+            self.max_entries = (self.max_entries * 4).min(Self::PAGE_ENTRIES.end);
             self.fill(Bound::Excluded(&last));
         }
-        self.at < self.page.entries.len()
+        self.pos < self.page.entries.len()
     }
 
     /// Goes to the first entry whose key is not below `key`, never backwards.
     pub(super) fn seek(&mut self, key: &[u8]) -> bool {
-        let rest = self.page.entries.get(self.at..).unwrap_or_default();
+        let rest = self.page.entries.get(self.pos..).unwrap_or_default();
         let bytes = &self.page.bytes;
-        let skip = rest.partition_point(|(at, _)| bytes.get(at.clone()).unwrap_or_default() < key);
-        self.at += skip;
-        if self.at == self.page.entries.len() && self.at == self.entries_max {
+        let skip =
+            rest.partition_point(|(range, _)| bytes.get(range.clone()).unwrap_or_default() < key);
+        self.pos += skip;
+        if self.pos == self.page.entries.len() && self.pos == self.max_entries {
             self.fill(Bound::Included(key));
         }
-        self.at < self.page.entries.len()
+        self.pos < self.page.entries.len()
     }
 
     fn fill(&mut self, from: Bound<&[u8]>) {
         self.table
             .read()
-            .copy(from, self.entries_max, &mut self.page);
-        self.at = 0;
+            .copy_page(from, self.max_entries, &mut self.page);
+        self.pos = 0;
     }
 }
 
@@ -172,19 +173,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_count_what_is_held() {
+    fn tracks_memory_usage() {
         let mut table = Memtable::default();
         table.insert(b"key", Some(&[1; 50]));
-        assert_eq!(table.bytes(), 3 + 50 + ENTRY_COST);
+        assert_eq!(table.bytes(), 3 + 50 + ENTRY_OVERHEAD);
         table.insert(b"key", Some(&[1; 10]));
         table.insert(b"key", None);
-        assert_eq!((table.bytes(), table.len()), (3 + ENTRY_COST, 1));
+        assert_eq!((table.bytes(), table.len()), (3 + ENTRY_OVERHEAD, 1));
         assert!(table.has_prefix(b"ke") && table.has_prefix(b"key"));
         assert!(!table.has_prefix(b"key2") && !table.has_prefix(b"a"));
     }
 
     #[test]
-    fn pages_join_without_a_gap() {
+    fn iterator_crosses_pages_without_gaps() {
         let table = Arc::new(RwLock::new(Memtable::default()));
         for number in 0..2000u32 {
             table

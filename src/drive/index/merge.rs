@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::memtable::{MemIter, Memtable};
-use super::run::{Access, Run, RunIter};
-use crate::contract::Error;
+use super::run::{ReadMode, Run, RunIter};
+use crate::api::Error;
 
 enum Source {
     Memory(MemIter),
@@ -48,29 +48,29 @@ impl Source {
 }
 
 /// A key and its value.
-type Living<'m> = (&'m [u8], &'m [u8]);
+type LiveEntry<'m> = (&'m [u8], &'m [u8]);
 /// A key and its value, or `None` for a mark.
 type Entry<'m> = (&'m [u8], Option<&'m [u8]>);
 
 /// An ordered walk over tables and runs. Any source's failure is the walk's, from then on.
-pub(crate) struct Merge {
+pub(crate) struct MergeIter {
     /// Newest first.
     sources: Vec<Source>,
     /// Those that stand on an entry, by key and then by age.
     order: Vec<usize>,
     /// Whether the first of `order` was handed out already.
-    handed_out: bool,
+    yielded: bool,
     failed: Option<Error>,
 }
 
-impl Merge {
+impl MergeIter {
     /// A walk from the first key that is not below `start`. Tables and runs come newest first,
     /// and every table is newer than every run.
     pub(crate) fn new<'r>(
         tables: impl IntoIterator<Item = Arc<RwLock<Memtable>>>,
         runs: impl IntoIterator<Item = &'r Arc<Run>>,
         start: &[u8],
-        access: Access,
+        access: ReadMode,
     ) -> Result<Self, Error> {
         let memory = tables
             .into_iter()
@@ -82,7 +82,7 @@ impl Merge {
         let mut merge = Self {
             sources,
             order: Vec::new(),
-            handed_out: false,
+            yielded: false,
             failed: None,
         };
         merge.sort();
@@ -90,13 +90,16 @@ impl Merge {
     }
 
     /// The next key and its newest value; keys that are gone are left out.
-    pub(crate) fn next(&mut self) -> Result<Option<Living<'_>>, Error> {
-        self.next_under(&[])
+    pub(crate) fn next(&mut self) -> Result<Option<LiveEntry<'_>>, Error> {
+        self.next_with_prefix(&[])
     }
 
     /// The same as long as keys begin with `prefix`. It ends at the first that does not, be that a mark: behind a key that
     /// was deleted with its neighbours there may be millions.
-    pub(crate) fn next_under(&mut self, prefix: &[u8]) -> Result<Option<Living<'_>>, Error> {
+    pub(crate) fn next_with_prefix(
+        &mut self,
+        prefix: &[u8],
+    ) -> Result<Option<LiveEntry<'_>>, Error> {
         while self.step()? {
             let front = self.front();
             if !front
@@ -124,7 +127,7 @@ impl Merge {
     /// Skips ahead: what comes next is not below `key`. Never goes back.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<(), Error> {
         let result = self.try_seek(key);
-        self.remember(result)
+        self.latch_error(result)
     }
 
     fn front(&self) -> Option<&Source> {
@@ -135,11 +138,11 @@ impl Merge {
 
     fn step(&mut self) -> Result<bool, Error> {
         let result = self.try_step();
-        self.remember(result)?;
-        Ok(self.handed_out)
+        self.latch_error(result)?;
+        Ok(self.yielded)
     }
 
-    fn remember(&mut self, result: Result<(), Error>) -> Result<(), Error> {
+    fn latch_error(&mut self, result: Result<(), Error>) -> Result<(), Error> {
         if let Err(error) = &result {
             self.failed = Some(error.clone());
             self.order.clear();
@@ -151,14 +154,14 @@ impl Merge {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        if self.handed_out {
+        if self.yielded {
             // Older sources that hold the same key are silenced by the newest.
             while self.compare(1, 0) == Some(Ordering::Equal) {
                 self.advance(1)?;
             }
             self.advance(0)?;
         }
-        self.handed_out = !self.order.is_empty();
+        self.yielded = !self.order.is_empty();
         Ok(())
     }
 
@@ -174,11 +177,11 @@ impl Merge {
             return Ok(());
         }
         for source in &mut self.sources {
-            if source.key().is_some_and(|at| at < key) {
+            if source.key().is_some_and(|current| current < key) {
                 source.seek(key)?;
             }
         }
-        self.handed_out = false;
+        self.yielded = false;
         self.sort();
         Ok(())
     }
@@ -187,7 +190,7 @@ impl Merge {
         let sources = &self.sources;
         self.order.clear();
         self.order
-            .extend((0..sources.len()).filter(|at| sources[*at].key().is_some()));
+            .extend((0..sources.len()).filter(|index| sources[*index].key().is_some()));
         self.order.sort_by(|left, right| {
             sources[*left]
                 .key()
@@ -199,27 +202,27 @@ impl Merge {
     /// How the keys at two places of `order` compare; `None` if there are no two such places.
     #[inline]
     fn compare(&self, left: usize, right: usize) -> Option<Ordering> {
-        let key = |place: usize| self.sources[*self.order.get(place)?].key();
+        let key = |rank: usize| self.sources[*self.order.get(rank)?].key();
         Some(key(left)?.cmp(key(right)?))
     }
 
     /// Moves the source at that place of `order` on, and it to where it then belongs. One step
     /// mostly: neighbouring keys tend to lie in the same run.
-    fn advance(&mut self, place: usize) -> Result<(), Error> {
-        let Some(source) = self.order.get(place).copied() else {
+    fn advance(&mut self, rank: usize) -> Result<(), Error> {
+        let Some(source) = self.order.get(rank).copied() else {
             return Ok(());
         };
         if !self.sources[source].advance()? {
-            self.order.remove(place);
+            self.order.remove(rank);
             return Ok(());
         }
-        let mut place = place;
-        while let Some(order) = self.compare(place, place + 1) {
-            if order.then(self.order[place].cmp(&self.order[place + 1])) == Ordering::Less {
+        let mut rank = rank;
+        while let Some(ordering) = self.compare(rank, rank + 1) {
+            if ordering.then(self.order[rank].cmp(&self.order[rank + 1])) == Ordering::Less {
                 break;
             }
-            self.order.swap(place, place + 1);
-            place += 1;
+            self.order.swap(rank, rank + 1);
+            rank += 1;
         }
         Ok(())
     }
@@ -230,15 +233,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_under_a_prefix_does_not_pass_the_marks_behind_it() {
+    fn prefix_iteration_stops_at_first_deletion_outside_prefix() {
         let mut table = Memtable::default();
         for key in ["a1", "a2", "a3", "b1", "b2", "c"] {
-            let is_living = matches!(key, "a2" | "c");
-            table.insert(key.as_bytes(), is_living.then_some(b"x"));
+            let is_live = matches!(key, "a2" | "c");
+            table.insert(key.as_bytes(), is_live.then_some(b"x"));
         }
-        let mut walk = Merge::new([Arc::new(RwLock::new(table))], [], b"a", Access::Point).unwrap();
-        assert_eq!(walk.next_under(b"a"), Ok(Some((&b"a2"[..], &b"x"[..]))));
-        assert_eq!(walk.next_under(b"a"), Ok(None));
-        assert_eq!(walk.next_entry(), Ok(Some((&b"b2"[..], None))));
+        let mut iter =
+            MergeIter::new([Arc::new(RwLock::new(table))], [], b"a", ReadMode::Point).unwrap();
+        assert_eq!(
+            iter.next_with_prefix(b"a"),
+            Ok(Some((&b"a2"[..], &b"x"[..])))
+        );
+        assert_eq!(iter.next_with_prefix(b"a"), Ok(None));
+        assert_eq!(iter.next_entry(), Ok(Some((&b"b2"[..], None))));
     }
 }

@@ -1,6 +1,6 @@
 //! What a drive remembers of a run: enough to open exactly that one, and to plan its merging.
 
-use super::seal::RunId;
+use super::encryption::RunId;
 use super::varint;
 
 /// A finished run, as the drive's manifest lists it.
@@ -11,7 +11,7 @@ pub(crate) struct RunMeta {
     /// How many entries it holds, marks included.
     pub(crate) entries: u64,
     /// How many of them are marks.
-    pub(crate) marks: u64,
+    pub(crate) deletions: u64,
     /// The length of the file.
     pub(crate) bytes: u64,
     /// The first key; empty if there are no entries.
@@ -23,12 +23,12 @@ pub(crate) struct RunMeta {
 impl RunMeta {
     /// Appends the form that [`RunMeta::take`] reads: four numbers of 8 bytes, little endian,
     /// then both keys, each behind its length.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        for number in [self.id.0, self.entries, self.marks, self.bytes] {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        for number in [self.id.0, self.entries, self.deletions, self.bytes] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         for key in [&self.first, &self.last] {
-            varint::put(
+            varint::encode(
                 out,
                 u32::try_from(key.len()).expect("a run's keys fit 32 bits"),
             );
@@ -37,7 +37,7 @@ impl RunMeta {
     }
 
     /// Reads one from the front of `bytes`: it and what follows. `None` if it does not parse.
-    pub(crate) fn take(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (numbers, rest) = bytes.split_first_chunk::<32>()?;
         let mut numbers = numbers
             .as_chunks()
@@ -45,18 +45,18 @@ impl RunMeta {
             .iter()
             .map(|bytes| u64::from_le_bytes(*bytes));
         let (id, entries) = (RunId(numbers.next()?), numbers.next()?);
-        let (marks, bytes) = (numbers.next()?, numbers.next()?);
-        let (first, at) = varint::take_bytes(rest, 0)?;
-        let (last, at) = varint::take_bytes(rest, at)?;
+        let (deletions, bytes) = (numbers.next()?, numbers.next()?);
+        let (first, pos) = varint::decode_bytes(rest, 0)?;
+        let (last, pos) = varint::decode_bytes(rest, pos)?;
         let meta = Self {
             id,
             entries,
-            marks,
+            deletions,
             bytes,
             first: first.into(),
             last: last.into(),
         };
-        Some((meta, rest.get(at..)?))
+        Some((meta, rest.get(pos..)?))
     }
 }
 
@@ -65,21 +65,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metas_round_trip_and_short_ones_are_refused() {
+    fn round_trips_and_rejects_truncated_input() {
         let meta = RunMeta {
             id: RunId(7),
             entries: 300,
-            marks: 2,
+            deletions: 2,
             bytes: 1 << 40,
             first: (*b"a").into(),
             last: vec![b'z'; 200].into(),
         };
         let mut bytes = Vec::new();
-        meta.put(&mut bytes);
+        meta.encode(&mut bytes);
         for short in 0..bytes.len() {
-            assert_eq!(RunMeta::take(&bytes[..short]), None);
+            assert_eq!(RunMeta::decode(&bytes[..short]), None);
         }
         bytes.push(9);
-        assert_eq!(RunMeta::take(&bytes), Some((meta, &[9u8][..])));
+        assert_eq!(RunMeta::decode(&bytes), Some((meta, &[9u8][..])));
     }
 }

@@ -11,6 +11,7 @@
 mod block;
 mod cache;
 mod compact;
+mod encryption;
 mod filter;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
@@ -18,32 +19,31 @@ mod memtable;
 mod merge;
 mod meta;
 mod run;
-mod seal;
 mod varint;
 mod writer;
 
 #[cfg(test)]
-mod damage;
+mod corruption_tests;
 #[cfg(test)]
-mod model;
+mod model_tests;
 #[cfg(test)]
 mod testing;
 
 pub(crate) use cache::BlockCache;
-pub(crate) use compact::{Depth, Verdict, compact, copy_whole, pick, salvage};
+pub(crate) use compact::{Depth, FilterDecision, compact, copy_run, pick_compaction, salvage};
+pub(crate) use encryption::{FilterHash, RunId, RunKeys};
 pub(crate) use memtable::Memtable;
-pub(crate) use merge::Merge;
+pub(crate) use merge::MergeIter;
 pub(crate) use meta::RunMeta;
-pub(crate) use run::{Access, KeyRange, Run, copy_path};
-pub(crate) use seal::{RegisterHash, RunId, RunSeal};
+pub(crate) use run::{KeyRange, ReadMode, Run, copy_path};
 pub(crate) use writer::RunWriter;
 
-use crate::register::Register;
+use crate::record_key::RecordKey;
 
 /// The part of an entry key that a run's filter is built on: the register of a row's key. Keys
 /// too short to hold one count whole.
-pub(crate) fn filter_part(key: &[u8]) -> &[u8] {
-    match key.len().checked_sub(Register::ROW_LEN) {
+pub(crate) fn filter_key(key: &[u8]) -> &[u8] {
+    match key.len().checked_sub(RecordKey::SEQ_SUFFIX_LEN) {
         Some(len) if len > 0 => key.get(..len).unwrap_or(key),
         _ => key,
     }

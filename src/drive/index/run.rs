@@ -14,26 +14,26 @@ use rustix::fs::{Advice, fadvise};
 
 use super::block::BlockCursor;
 use super::cache::BlockCache;
-use super::filter::Filter;
+use super::encryption::{FilterHash, HASH_LEN, RunCipher, RunId, RunKeys, Section};
+use super::filter::BloomFilter;
 use super::meta::RunMeta;
-use super::seal::{HASH_LEN, RegisterHash, RunId, RunKey, RunSeal, Section};
 use super::varint;
-use crate::contract::Error;
-use crate::fault::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
-use crate::now::read_now;
+use crate::api::Error;
+use crate::cached_read::read_cached;
+use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
 
 const MAGIC: [u8; 8] = *b"sarsenr1";
 /// How often a block that the disk cannot read is tried before it is given up.
-const TRIES: usize = 5;
+const MAX_READ_ATTEMPTS: usize = 5;
 /// Between two tries.
-const PAUSE: Duration = Duration::from_millis(200);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The fixed end of a run's file; the only part at a place that is known without it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) id: RunId,
     pub(super) entries: u64,
-    pub(super) marks: u64,
+    pub(super) deletions: u64,
     pub(super) blocks: u64,
     pub(super) filter_offset: u64,
     pub(super) filter_len: u64,
@@ -44,7 +44,7 @@ impl Footer {
     /// Bytes without their hash.
     const LEN: usize = 64;
     /// Bytes in the file.
-    const SEALED_LEN: u64 = (Self::LEN + HASH_LEN) as u64;
+    const STORED_LEN: u64 = (Self::LEN + HASH_LEN) as u64;
 
     pub(super) fn to_bytes(self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
@@ -54,7 +54,7 @@ impl Footer {
             self.filter_len,
             self.index_len,
         ];
-        for number in [self.id.0, self.entries, self.marks]
+        for number in [self.id.0, self.entries, self.deletions]
             .into_iter()
             .chain(offsets)
         {
@@ -72,7 +72,7 @@ impl Footer {
         let [
             id,
             entries,
-            marks,
+            deletions,
             blocks,
             filter_offset,
             filter_len,
@@ -85,7 +85,7 @@ impl Footer {
         Some(Self {
             id: RunId(number(id)),
             entries: number(entries),
-            marks: number(marks),
+            deletions: number(deletions),
             blocks: number(blocks),
             filter_offset: number(filter_offset),
             filter_len: number(filter_len),
@@ -94,11 +94,11 @@ impl Footer {
     }
 
     /// Whether the sections fill a file of that length exactly.
-    fn fits(&self, len: u64) -> bool {
+    fn matches_file_len(&self, len: u64) -> bool {
         self.filter_offset
             .checked_add(self.filter_len)
             .and_then(|end| end.checked_add(self.index_len))
-            .and_then(|end| end.checked_add(Self::SEALED_LEN))
+            .and_then(|end| end.checked_add(Self::STORED_LEN))
             == Some(len)
     }
 }
@@ -117,18 +117,18 @@ struct BlockIndex {
 
 impl BlockIndex {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (first, at) = varint::take_bytes(bytes, 0)?;
-        let (last, mut at) = varint::take_bytes(bytes, at)?;
+        let (first, pos) = varint::decode_bytes(bytes, 0)?;
+        let (last, mut pos) = varint::decode_bytes(bytes, pos)?;
         let (mut starts, mut ends, mut offsets) = (Vec::new(), Vec::new(), vec![0u64]);
         let mut offset = 0u64;
-        while at < bytes.len() {
-            let (start, next) = varint::take_bytes(bytes, at)?;
-            let (len, next) = varint::take(bytes, next)?;
+        while pos < bytes.len() {
+            let (start, next) = varint::decode_bytes(bytes, pos)?;
+            let (len, next) = varint::decode(bytes, next)?;
             starts.extend_from_slice(start);
             ends.push(starts.len());
             offset = offset.checked_add(u64::from(len))?;
             offsets.push(offset);
-            at = next;
+            pos = next;
         }
         Some(Self {
             starts: starts.into(),
@@ -149,7 +149,7 @@ impl BlockIndex {
     }
 
     /// The block in which a search for `key` begins: keys not below it are there or later.
-    fn block_of(&self, key: &[u8]) -> usize {
+    fn find_block(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.blocks());
         while low < high {
             let middle = low + (high - low) / 2;
@@ -164,7 +164,7 @@ impl BlockIndex {
 }
 
 /// A part of a damaged run.
-pub(super) enum Piece<'p> {
+pub(super) enum SalvageItem<'p> {
     /// A key, and its value or `None` for a mark.
     Entry(&'p [u8], Option<&'p [u8]>),
     /// From that key on up to that one, nothing can be read, and why.
@@ -227,10 +227,10 @@ impl Copies {
 pub(crate) struct Run {
     copies: Copies,
     footer: Footer,
-    key: RunKey,
+    key: RunCipher,
     meta: RunMeta,
     index: BlockIndex,
-    filter: Filter,
+    filter: BloomFilter,
     cache: Arc<BlockCache>,
     /// Whether a block turned out damaged since it was opened.
     damaged: AtomicBool,
@@ -238,11 +238,11 @@ pub(crate) struct Run {
 
 /// How a reader goes about blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum ReadMode {
     /// A few entries: blocks come from the cache, and go there.
     Point,
     /// As `Point`, but [`Error::Timeout`] where that would have to wait for the disk.
-    Now,
+    NonBlocking,
     /// Many entries: the cache is left alone.
     Scan,
 }
@@ -265,32 +265,33 @@ impl Run {
     pub(crate) fn open(
         path: &Path,
         meta: &RunMeta,
-        seal: &RunSeal,
+        run_keys: &RunKeys,
         cache: Arc<BlockCache>,
     ) -> Result<Self, Error> {
         let len = meta.bytes;
         let copies = Copies::open(path, len)?;
-        let Some(footer_at) = len.checked_sub(Footer::SEALED_LEN) else {
+        let Some(footer_offset) = len.checked_sub(Footer::STORED_LEN) else {
             return Err(Error::Corrupt("run has another length"));
         };
-        let key = seal.run_key(meta.id);
+        let key = run_keys.cipher(meta.id);
         let read = |section, offset, len| {
             copies.read(|file| read_section(file, &key, section, offset, len))
         };
-        let footer = Footer::from_bytes(&read(Section::Footer, footer_at, Footer::SEALED_LEN)?)
-            .filter(|footer| footer.fits(len))
+        let footer = Footer::from_bytes(&read(Section::Footer, footer_offset, Footer::STORED_LEN)?)
+            .filter(|footer| footer.matches_file_len(len))
             .ok_or(Error::Corrupt("run's footer does not parse"))?;
         let filter = read(Section::Filter, footer.filter_offset, footer.filter_len)?;
-        let filter =
-            Filter::from_bytes(&filter).ok_or(Error::Corrupt("run's filter does not parse"))?;
-        let index_at = footer.filter_offset.saturating_add(footer.filter_len);
-        let index = BlockIndex::from_bytes(&read(Section::Index, index_at, footer.index_len)?)
+        let filter = BloomFilter::from_bytes(&filter)
+            .ok_or(Error::Corrupt("run's filter does not parse"))?;
+        let index_offset = footer.filter_offset.saturating_add(footer.filter_len);
+        let index = BlockIndex::from_bytes(&read(Section::Index, index_offset, footer.index_len)?)
             .filter(|index| index.blocks() as u64 == footer.blocks)
             .filter(|index| index.offsets.last() == Some(&footer.filter_offset))
             .ok_or(Error::Corrupt("run's index does not parse"))?;
-        let same = (footer.id, footer.entries, footer.marks) == (meta.id, meta.entries, meta.marks)
+        let matches_meta = (footer.id, footer.entries, footer.deletions)
+            == (meta.id, meta.entries, meta.deletions)
             && (&index.first, &index.last) == (&meta.first, &meta.last);
-        if !same {
+        if !matches_meta {
             return Err(Error::Corrupt("run is not the one that the manifest lists"));
         }
         Ok(Self {
@@ -340,7 +341,7 @@ impl Run {
         let trailer = [
             (Section::Filter, footer.filter_len),
             (Section::Index, footer.index_len),
-            (Section::Footer, Footer::SEALED_LEN),
+            (Section::Footer, Footer::STORED_LEN),
         ];
         let (mut offset, mut damaged) = (0, false);
         for (section, len) in blocks.chain(trailer) {
@@ -362,8 +363,8 @@ impl Run {
     /// Returns the key ranges of the blocks that have no intact copy.
     pub(crate) fn damaged_ranges(&self) -> Result<Vec<KeyRange>, Error> {
         let mut ranges = Vec::new();
-        self.pieces(|piece| {
-            if let Piece::Gap(from, end, _) = piece {
+        self.for_each_salvageable(|item| {
+            if let SalvageItem::Gap(from, end, _) = item {
                 ranges.push((Bound::Included(from.to_vec()), end.map(<[u8]>::to_vec)));
             }
             Ok(())
@@ -373,32 +374,32 @@ impl Run {
 
     /// Whether an intact block has a value or a deletion mark for `key`.
     pub(crate) fn has_readable_entry(self: &Arc<Self>, key: &[u8]) -> bool {
-        self.iter_from(key, Access::Point)
+        self.iter_from(key, ReadMode::Point)
             .is_ok_and(|iter| iter.key() == Some(key))
     }
 
     /// From now on no block of it can be read.
     #[cfg(test)]
-    pub(super) fn lose(&mut self) {
-        self.copies.files = vec![crate::fault::tests::unreadable()];
+    pub(super) fn make_unreadable(&mut self) {
+        self.copies.files = vec![crate::os_error::tests::unreadable_file()];
     }
 
     /// Hands on every entry of every block that reads well, and where a block does not, which keys
     /// it may have held. What it held is lost with that: a disk that stumbles gets its chances before.
-    pub(super) fn pieces(
+    pub(super) fn for_each_salvageable(
         &self,
-        mut each: impl FnMut(Piece<'_>) -> Result<(), Error>,
+        mut visit: impl FnMut(SalvageItem<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
         let blocks = self.index.blocks();
         for block in 0..blocks {
-            let mut read = self.read_block(block, &mut bytes, Access::Scan);
-            for _ in 1..TRIES {
+            let mut read = self.read_block(block, &mut bytes, ReadMode::Scan);
+            for _ in 1..MAX_READ_ATTEMPTS {
                 if read != Err(UNREADABLE) {
                     break;
                 }
-                thread::sleep(PAUSE);
-                read = self.read_block(block, &mut bytes, Access::Scan);
+                thread::sleep(READ_RETRY_DELAY);
+                read = self.read_block(block, &mut bytes, ReadMode::Scan);
             }
             match read {
                 Err(error @ Error::Corrupt(_)) => {
@@ -406,16 +407,16 @@ impl Run {
                         true => Bound::Excluded(self.index.start(block + 1)),
                         false => Bound::Included(&*self.meta.last),
                     };
-                    each(Piece::Gap(self.index.start(block), end, error))?;
+                    visit(SalvageItem::Gap(self.index.start(block), end, error))?;
                     continue;
                 }
                 read => read?,
             }
             let mut cursor = BlockCursor::default();
-            cursor.enter(&bytes)?;
+            cursor.reset(&bytes)?;
             while cursor.advance(&bytes)? {
                 let value = cursor.value().and_then(|value| bytes.get(value));
-                each(Piece::Entry(cursor.key(), value))?;
+                visit(SalvageItem::Entry(cursor.key(), value))?;
             }
         }
         Ok(())
@@ -428,7 +429,7 @@ impl Run {
 
     /// Bytes of memory that it holds open: index and filter.
     #[cfg(test)]
-    pub(super) fn memory(&self) -> usize {
+    pub(super) fn memory_usage(&self) -> usize {
         let mut filter = Vec::new();
         self.filter.write_to(&mut filter);
         filter.len() + self.index.starts.len() + 16 * self.index.blocks()
@@ -436,30 +437,30 @@ impl Run {
 
     /// `false` if the run surely holds no entry of the register.
     #[inline]
-    pub(crate) fn may_contain(&self, register: RegisterHash) -> bool {
-        self.filter.may_contain(register)
+    pub(crate) fn may_contain(&self, key_hash: FilterHash) -> bool {
+        self.filter.may_contain(key_hash)
     }
 
     /// A cursor on the first entry whose key is not below `key`.
     pub(crate) fn iter_from(
         self: &Arc<Self>,
         key: &[u8],
-        access: Access,
+        mode: ReadMode,
     ) -> Result<RunIter, Error> {
         let mut iter = RunIter {
             run: Arc::clone(self),
-            access,
+            mode,
             block: None,
-            bytes: BlockBytes::Own(Vec::new()),
+            bytes: BlockBytes::Owned(Vec::new()),
             cursor: BlockCursor::default(),
-            state: Ok(At::End),
+            state: Ok(IterState::End),
         };
         iter.seek(key)?;
         Ok(iter)
     }
 
     /// Reads and verifies a block into `buffer`, which then holds its bytes without the hash.
-    fn read_block(&self, block: usize, buffer: &mut Vec<u8>, access: Access) -> Result<(), Error> {
+    fn read_block(&self, block: usize, buffer: &mut Vec<u8>, mode: ReadMode) -> Result<(), Error> {
         let (Some(from), Some(to)) = (
             self.index.offsets.get(block),
             self.index.offsets.get(block + 1),
@@ -468,15 +469,15 @@ impl Run {
         };
         let read = self.copies.read(|file| {
             buffer.resize(usize::try_from(to - from).unwrap_or(usize::MAX), 0);
-            match access {
-                Access::Now => read_now(file, buffer, *from).ok_or(Error::Timeout)?,
-                Access::Point | Access::Scan => {
+            match mode {
+                ReadMode::NonBlocking => read_cached(file, buffer, *from).ok_or(Error::Timeout)?,
+                ReadMode::Point | ReadMode::Scan => {
                     let read = file.read_exact_at(buffer, *from);
                     read.map_err(|error| from_io_read(&error))?;
                 }
             }
-            let sound = self.key.open(Section::Block(block as u64), buffer);
-            sound
+            let is_valid = self.key.decrypt(Section::Block(block as u64), buffer);
+            is_valid
                 .then_some(())
                 .ok_or(Error::Corrupt("index block has a wrong hash"))
         });
@@ -486,12 +487,12 @@ impl Run {
         read
     }
 
-    fn cached_block(&self, block: usize, access: Access) -> Result<Arc<[u8]>, Error> {
-        if let Some(bytes) = self.cache.find(self.meta.id, block as u64) {
+    fn cached_block(&self, block: usize, mode: ReadMode) -> Result<Arc<[u8]>, Error> {
+        if let Some(bytes) = self.cache.get(self.meta.id, block as u64) {
             return Ok(bytes);
         }
         let mut buffer = Vec::new();
-        self.read_block(block, &mut buffer, access)?;
+        self.read_block(block, &mut buffer, mode)?;
         let bytes: Arc<[u8]> = buffer.into();
         self.cache.insert(self.meta.id, block as u64, &bytes);
         Ok(bytes)
@@ -500,7 +501,7 @@ impl Run {
 
 fn read_section(
     file: &File,
-    key: &RunKey,
+    key: &RunCipher,
     section: Section,
     offset: u64,
     len: u64,
@@ -508,26 +509,28 @@ fn read_section(
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
     file.read_exact_at(&mut bytes, offset)
         .map_err(|error| from_io(&error))?;
-    let wrong = Error::Corrupt("run's index, filter or footer has a wrong hash");
-    key.open(section, &mut bytes).then_some(bytes).ok_or(wrong)
+    let mismatch = Error::Corrupt("run's index, filter or footer has a wrong hash");
+    key.decrypt(section, &mut bytes)
+        .then_some(bytes)
+        .ok_or(mismatch)
 }
 
 enum BlockBytes {
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
     Shared(Arc<[u8]>),
 }
 
 impl BlockBytes {
     fn as_slice(&self) -> &[u8] {
         match self {
-            Self::Own(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
             Self::Shared(bytes) => bytes,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum At {
+enum IterState {
     Entry,
     End,
 }
@@ -535,18 +538,18 @@ enum At {
 /// A cursor in a run. Once it failed it fails for ever: a damaged block is never passed over.
 pub(crate) struct RunIter {
     run: Arc<Run>,
-    access: Access,
+    mode: ReadMode,
     /// The block that `bytes` holds.
     block: Option<usize>,
     bytes: BlockBytes,
     cursor: BlockCursor,
-    state: Result<At, Error>,
+    state: Result<IterState, Error>,
 }
 
 impl RunIter {
     /// The key of the entry stood on; `None` at the end and after a failure.
     pub(super) fn key(&self) -> Option<&[u8]> {
-        (self.state == Ok(At::Entry)).then(|| self.cursor.key())
+        (self.state == Ok(IterState::Entry)).then(|| self.cursor.key())
     }
 
     /// The value of the entry stood on; `None` for a mark (and where there is no entry).
@@ -557,59 +560,61 @@ impl RunIter {
     /// Goes to the next entry; `false` at the end.
     #[inline]
     pub(super) fn advance(&mut self) -> Result<bool, Error> {
-        if self.state == Ok(At::Entry) && self.cursor.advance(self.bytes.as_slice()) == Ok(true) {
+        if self.state == Ok(IterState::Entry)
+            && self.cursor.advance(self.bytes.as_slice()) == Ok(true)
+        {
             return Ok(true);
         }
-        self.settle_on(|iter| iter.advance_slow())
+        self.apply_step(|iter| iter.advance_slow())
     }
 
     /// Goes to the first entry whose key is not below `key`, backwards too; `false` if none is.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
-        self.settle_on(|iter| {
+        self.apply_step(|iter| {
             if iter.run.index.blocks() == 0 {
-                return Ok(At::End);
+                return Ok(IterState::End);
             }
-            let block = iter.run.index.block_of(key);
+            let block = iter.run.index.find_block(key);
             if iter.block != Some(block) {
                 iter.load(block)?;
             }
             if iter.cursor.seek(iter.bytes.as_slice(), key)? {
-                return Ok(At::Entry);
+                return Ok(IterState::Entry);
             }
             iter.next_block()
         })
     }
 
-    fn settle_on(
+    fn apply_step(
         &mut self,
-        step: impl FnOnce(&mut Self) -> Result<At, Error>,
+        step: impl FnOnce(&mut Self) -> Result<IterState, Error>,
     ) -> Result<bool, Error> {
         if self.state.is_ok() {
             self.state = step(self);
         }
-        self.state.clone().map(|at| at == At::Entry)
+        self.state.clone().map(|pos| pos == IterState::Entry)
     }
 
-    fn advance_slow(&mut self) -> Result<At, Error> {
-        if self.state == Ok(At::End) {
-            return Ok(At::End);
+    fn advance_slow(&mut self) -> Result<IterState, Error> {
+        if self.state == Ok(IterState::End) {
+            return Ok(IterState::End);
         }
         // Asked again after an error, the block gives the same error.
         if self.cursor.advance(self.bytes.as_slice())? {
-            return Ok(At::Entry);
+            return Ok(IterState::Entry);
         }
         self.next_block()
     }
 
     /// Stands on the first entry of the block after this one.
-    fn next_block(&mut self) -> Result<At, Error> {
+    fn next_block(&mut self) -> Result<IterState, Error> {
         let next = self.block.map_or(0, |block| block + 1);
         if next >= self.run.index.blocks() {
-            return Ok(At::End);
+            return Ok(IterState::End);
         }
         self.load(next)?;
         if self.cursor.advance(self.bytes.as_slice())? {
-            Ok(At::Entry)
+            Ok(IterState::Entry)
         } else {
             Err(Error::Corrupt("index block is empty"))
         }
@@ -617,20 +622,20 @@ impl RunIter {
 
     fn load(&mut self, block: usize) -> Result<(), Error> {
         self.block = None;
-        match self.access {
-            Access::Point | Access::Now => {
-                self.bytes = BlockBytes::Shared(self.run.cached_block(block, self.access)?);
+        match self.mode {
+            ReadMode::Point | ReadMode::NonBlocking => {
+                self.bytes = BlockBytes::Shared(self.run.cached_block(block, self.mode)?);
             }
-            Access::Scan => {
+            ReadMode::Scan => {
                 let mut buffer = match &mut self.bytes {
-                    BlockBytes::Own(buffer) => std::mem::take(buffer),
+                    BlockBytes::Owned(buffer) => std::mem::take(buffer),
                     BlockBytes::Shared(_) => Vec::new(),
                 };
-                self.run.read_block(block, &mut buffer, self.access)?;
-                self.bytes = BlockBytes::Own(buffer);
+                self.run.read_block(block, &mut buffer, self.mode)?;
+                self.bytes = BlockBytes::Owned(buffer);
             }
         }
         self.block = Some(block);
-        self.cursor.enter(self.bytes.as_slice())
+        self.cursor.reset(self.bytes.as_slice())
     }
 }

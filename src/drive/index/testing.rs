@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{BlockCache, Run, RunId, RunMeta, RunSeal, RunWriter};
-use crate::contract::Error;
+use super::{BlockCache, Run, RunId, RunKeys, RunMeta, RunWriter};
+use crate::api::Error;
 
 /// A directory of a test's own, removed when dropped.
 pub(super) struct TestDir(PathBuf);
@@ -28,23 +28,29 @@ impl Drop for TestDir {
     }
 }
 
-pub(super) fn seal() -> RunSeal {
-    RunSeal::new(&crate::sealing::tests::keys(1, 2))
+pub(super) fn test_run_keys() -> RunKeys {
+    RunKeys::new(&crate::encryption::tests::keys(1, 2))
 }
 
 /// Writes a run of these entries.
-pub(super) fn write<'e>(
+pub(super) fn write_run<'e>(
     path: &Path,
     id: RunId,
     entries: impl Iterator<Item = (&'e [u8], Option<&'e [u8]>)>,
 ) -> RunMeta {
-    let mut writer = RunWriter::create(path, id, &seal(), 1000).unwrap();
+    let mut writer = RunWriter::create(path, id, &test_run_keys(), 1000).unwrap();
     for (key, value) in entries {
         writer.add(key, value).unwrap();
     }
     writer.finish().unwrap()
 }
 
-pub(super) fn open(path: &Path, meta: &RunMeta) -> Result<Arc<Run>, Error> {
-    Run::open(path, meta, &seal(), Arc::new(BlockCache::new(1 << 20))).map(Arc::new)
+pub(super) fn open_run(path: &Path, meta: &RunMeta) -> Result<Arc<Run>, Error> {
+    Run::open(
+        path,
+        meta,
+        &test_run_keys(),
+        Arc::new(BlockCache::new(1 << 20)),
+    )
+    .map(Arc::new)
 }

@@ -1,7 +1,7 @@
 //! Lengths in one byte where they are small: LEB128, at most five bytes, 32 bits.
 
 /// Appends `number`.
-pub(super) fn put(bytes: &mut Vec<u8>, mut number: u32) {
+pub(super) fn encode(bytes: &mut Vec<u8>, mut number: u32) {
     while number >= 0x80 {
         bytes.push(u8::try_from(number & 0x7f).unwrap_or(0) | 0x80);
         number >>= 7;
@@ -12,30 +12,30 @@ pub(super) fn put(bytes: &mut Vec<u8>, mut number: u32) {
 /// Reads a number at `at`: it and where the next byte is. `None` if the bytes end too early or
 /// hold more than 32 bits.
 #[inline]
-pub(super) fn take(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
-    let first = *bytes.get(at)?;
+pub(super) fn decode(bytes: &[u8], pos: usize) -> Option<(u32, usize)> {
+    let first = *bytes.get(pos)?;
     if first < 0x80 {
-        return Some((u32::from(first), at + 1));
+        return Some((u32::from(first), pos + 1));
     }
-    take_long(bytes, at)
+    decode_multibyte(bytes, pos)
 }
 
-fn take_long(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
+fn decode_multibyte(bytes: &[u8], pos: usize) -> Option<(u32, usize)> {
     let mut number = 0u64;
-    for (index, byte) in bytes.get(at..)?.iter().take(5).enumerate() {
+    for (index, byte) in bytes.get(pos..)?.iter().take(5).enumerate() {
         number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Some((u32::try_from(number).ok()?, at + index + 1));
+            return Some((u32::try_from(number).ok()?, pos + index + 1));
         }
     }
     None
 }
 
 /// Reads a length at `at` and that many bytes after it: they and where the next byte is.
-pub(super) fn take_bytes(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
-    let (len, at) = take(bytes, at)?;
-    let end = at.checked_add(usize::try_from(len).ok()?)?;
-    Some((bytes.get(at..end)?, end))
+pub(super) fn decode_bytes(bytes: &[u8], pos: usize) -> Option<(&[u8], usize)> {
+    let (len, pos) = decode(bytes, pos)?;
+    let end = pos.checked_add(usize::try_from(len).ok()?)?;
+    Some((bytes.get(pos..end)?, end))
 }
 
 #[cfg(test)]
@@ -43,18 +43,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_round_trip_and_junk_is_refused() {
+    fn round_trips_and_rejects_malformed_input() {
         for number in [0, 1, 127, 128, 300, 16_383, 16_384, 1 << 30, u32::MAX] {
             let mut bytes = vec![9];
-            put(&mut bytes, number);
-            assert_eq!(take(&bytes, 1), Some((number, bytes.len())));
+            encode(&mut bytes, number);
+            assert_eq!(decode(&bytes, 1), Some((number, bytes.len())));
             for short in 1..bytes.len() {
-                assert_eq!(take(&bytes[..short], 1), None);
+                assert_eq!(decode(&bytes[..short], 1), None);
             }
         }
-        assert_eq!(take(&[0xff; 9], 0), None, "no end");
-        assert_eq!(take(&[0xff, 0xff, 0xff, 0xff, 0x1f], 0), None, "33 bits");
-        assert_eq!(take_bytes(&[3, 1, 2], 0), None);
-        assert_eq!(take_bytes(&[2, 1, 2], 0), Some((&[1u8, 2][..], 3)));
+        assert_eq!(decode(&[0xff; 9], 0), None, "no end");
+        assert_eq!(decode(&[0xff, 0xff, 0xff, 0xff, 0x1f], 0), None, "33 bits");
+        assert_eq!(decode_bytes(&[3, 1, 2], 0), None);
+        assert_eq!(decode_bytes(&[2, 1, 2], 0), Some((&[1u8, 2][..], 3)));
     }
 }

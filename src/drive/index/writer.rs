@@ -4,14 +4,14 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::block::{BlockBuilder, shared_len};
-use super::filter::Filter;
+use super::block::{BlockBuilder, common_prefix_len};
+use super::encryption::{HASH_LEN, RunCipher, RunId, RunKeys, Section};
+use super::filter::BloomFilter;
 use super::meta::RunMeta;
 use super::run::Footer;
-use super::seal::{HASH_LEN, RunId, RunKey, RunSeal, Section};
-use super::{filter_part, varint};
-use crate::contract::Error;
-use crate::fault::from_io;
+use super::{filter_key, varint};
+use crate::api::Error;
+use crate::os_error::from_io;
 
 /// A block ends with the entry that makes it that long.
 const BLOCK_LEN: usize = 16 * 1024;
@@ -19,7 +19,7 @@ const BLOCK_LEN: usize = 16 * 1024;
 const BUFFER_LEN: usize = 512 * 1024;
 /// Bytes written before they are synced: a large merge must not leave a flood of dirty pages in
 /// front of the next commit's sync.
-const UNSYNCED_LEN: u64 = 16 * 1024 * 1024;
+const SYNC_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A run being written. Until [`RunWriter::finish`] returned, the file is junk; it is for the
 /// caller to remove it.
@@ -31,20 +31,20 @@ pub(crate) struct RunWriter {
     len: u64,
     unsynced: u64,
     id: RunId,
-    seal: RunSeal,
-    key: RunKey,
+    run_keys: RunKeys,
+    key: RunCipher,
     block: BlockBuilder,
     /// The last key of the block before this one.
-    fence: Vec<u8>,
+    prev_block_last: Vec<u8>,
     /// What the index will say of this block's first key.
-    start: Vec<u8>,
+    separator: Vec<u8>,
     first: Vec<u8>,
     last: Vec<u8>,
     index: Vec<u8>,
     blocks: u64,
     entries: u64,
-    marks: u64,
-    filter: Filter,
+    deletions: u64,
+    filter: BloomFilter,
 }
 
 impl RunWriter {
@@ -53,8 +53,8 @@ impl RunWriter {
     pub(crate) fn create(
         path: &Path,
         id: RunId,
-        seal: &RunSeal,
-        entries_max: u64,
+        run_keys: &RunKeys,
+        max_entries: u64,
     ) -> Result<Self, Error> {
         Ok(Self {
             files: vec![create_file(path)?],
@@ -62,18 +62,18 @@ impl RunWriter {
             len: 0,
             unsynced: 0,
             id,
-            seal: seal.clone(),
-            key: seal.run_key(id),
+            run_keys: run_keys.clone(),
+            key: run_keys.cipher(id),
             block: BlockBuilder::default(),
-            fence: Vec::new(),
-            start: Vec::new(),
+            prev_block_last: Vec::new(),
+            separator: Vec::new(),
             first: Vec::new(),
             last: Vec::new(),
             index: Vec::new(),
             blocks: 0,
             entries: 0,
-            marks: 0,
-            filter: Filter::new(entries_max),
+            deletions: 0,
+            filter: BloomFilter::new(max_entries),
         })
     }
 
@@ -98,28 +98,28 @@ impl RunWriter {
         } else if key <= self.last.as_slice() {
             return Err(Error::Corrupt("entries of a run out of order"));
         }
-        let register = filter_part(key);
-        if self.entries == 0 || register != filter_part(&self.last) {
-            self.filter.insert(self.seal.register_hash(register));
+        let record_key = filter_key(key);
+        if self.entries == 0 || record_key != filter_key(&self.last) {
+            self.filter.insert(self.run_keys.filter_hash(record_key));
         }
         if self.block.is_empty() {
             // The shortest bytes above the block before and not above this block.
             let shared = if self.blocks == 0 {
                 0
             } else {
-                shared_len(&self.fence, key)
+                common_prefix_len(&self.prev_block_last, key)
             };
-            self.start.clear();
-            self.start
+            self.separator.clear();
+            self.separator
                 .extend_from_slice(key.get(..=shared).unwrap_or(key));
         }
         self.block.add(&self.last, key, value)?;
         self.last.clear();
         self.last.extend_from_slice(key);
         self.entries += 1;
-        self.marks += u64::from(value.is_none());
+        self.deletions += u64::from(value.is_none());
         if self.block.len() >= BLOCK_LEN {
-            self.end_block()?;
+            self.finish_block()?;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl RunWriter {
     /// directory and then made its manifest durable.
     pub(crate) fn finish(mut self) -> Result<RunMeta, Error> {
         if !self.block.is_empty() {
-            self.end_block()?;
+            self.finish_block()?;
         }
         let filter_offset = self.len;
         self.filter.shrink();
@@ -137,7 +137,7 @@ impl RunWriter {
         let filter_len = self.append(Section::Filter, bytes)?;
         let mut bytes = Vec::with_capacity(self.index.len() + 64);
         for key in [&self.first, &self.last] {
-            varint::put(&mut bytes, len32(key.len())?);
+            varint::encode(&mut bytes, len32(key.len())?);
             bytes.extend_from_slice(key);
         }
         bytes.append(&mut self.index);
@@ -145,63 +145,63 @@ impl RunWriter {
         let footer = Footer {
             id: self.id,
             entries: self.entries,
-            marks: self.marks,
+            deletions: self.deletions,
             blocks: self.blocks,
             filter_offset,
             filter_len,
             index_len,
         };
         self.append(Section::Footer, footer.to_bytes())?;
-        self.write_out()?;
+        self.flush_buffer()?;
         self.for_each_file(File::sync_all)?;
         Ok(RunMeta {
             id: self.id,
             entries: self.entries,
-            marks: self.marks,
+            deletions: self.deletions,
             bytes: self.len,
             first: self.first.into(),
             last: self.last.into(),
         })
     }
 
-    fn end_block(&mut self) -> Result<(), Error> {
-        let at = self.buffer.len();
+    fn finish_block(&mut self) -> Result<(), Error> {
+        let offset = self.buffer.len();
         self.block.finish_into(&mut self.buffer);
         self.key
-            .seal(Section::Block(self.blocks), &mut self.buffer, at);
-        let len = self.buffer.len() - at;
-        varint::put(&mut self.index, len32(self.start.len())?);
-        self.index.extend_from_slice(&self.start);
-        varint::put(&mut self.index, len32(len)?);
-        self.fence.clone_from(&self.last);
+            .encrypt(Section::Block(self.blocks), &mut self.buffer, offset);
+        let len = self.buffer.len() - offset;
+        varint::encode(&mut self.index, len32(self.separator.len())?);
+        self.index.extend_from_slice(&self.separator);
+        varint::encode(&mut self.index, len32(len)?);
+        self.prev_block_last.clone_from(&self.last);
         self.blocks += 1;
-        self.grow(len)
+        self.advance(len)
     }
 
     /// Appends a section and its hash: how many bytes both are.
     fn append(&mut self, section: Section, bytes: Vec<u8>) -> Result<u64, Error> {
-        let at = self.buffer.len();
+        let offset = self.buffer.len();
         self.buffer.extend_from_slice(&bytes);
-        self.key.seal(section, &mut self.buffer, at);
+        self.key.encrypt(section, &mut self.buffer, offset);
         let len = bytes.len() + HASH_LEN;
-        self.grow(len)?;
+        self.advance(len)?;
         Ok(len as u64)
     }
 
-    fn grow(&mut self, len: usize) -> Result<(), Error> {
+    fn advance(&mut self, len: usize) -> Result<(), Error> {
         self.len += len as u64;
         if self.buffer.len() >= BUFFER_LEN {
-            self.write_out()
+            self.flush_buffer()
         } else {
             Ok(())
         }
     }
 
-    fn write_out(&mut self) -> Result<(), Error> {
+    fn flush_buffer(&mut self) -> Result<(), Error> {
         self.for_each_file(|mut file| file.write_all(&self.buffer))?;
         self.unsynced += self.buffer.len() as u64;
         self.buffer.clear();
-        if self.unsynced >= UNSYNCED_LEN {
+        if self.unsynced >= SYNC_INTERVAL_BYTES {
             self.unsynced = 0;
             self.for_each_file(File::sync_data)?;
         }

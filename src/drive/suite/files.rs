@@ -3,57 +3,59 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::Kind;
+use types::RecordKind;
 
-use super::Subject;
-use super::fixture::{Draft, Hand, at, bucket, data, object, object_key, scan_of};
-use crate::contract::{Error, NO_SHARD, Scan, ShardRead, ShardReader, Want};
-use crate::register::Register;
+use super::DriveFactory;
+use super::fixture::{
+    Harness, RecordBuilder, bucket, data, object, object_key, prefix_scan, seq_at,
+};
+use crate::api::{Error, NO_SHARD, Scan, ShardRead, ShardReader, VersionSelector};
+use crate::record_key::RecordKey;
 
-fn bytes(seed: u8) -> Vec<u8> {
+fn pattern(seed: u8) -> Vec<u8> {
     (0..70_001u32)
-        .map(|at| seed.wrapping_add(u8::try_from(at % 251).unwrap_or(0)))
+        .map(|index| seed.wrapping_add(u8::try_from(index % 251).unwrap_or(0)))
         .collect()
 }
 
-async fn hand(subject: &mut impl Subject) -> Hand {
-    Hand::new(subject.make().await)
+async fn new_harness(factory: &mut impl DriveFactory) -> Harness {
+    Harness::new(factory.create().await)
 }
 
-pub(super) async fn a_file_counts_once_it_is_staged_and_committed(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
-    let register = object("file");
-    let draft = Draft::new(1).file(data(1));
-    let unstaged = hand.try_commit(&register, &draft).await;
+pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("file");
+    let builder = RecordBuilder::new(1).file(data(1));
+    let unstaged = harness.try_commit(&record_key, &builder).await;
     assert_eq!(unstaged, Err(Error::NotStaged(data(1))));
     // Begun, and then given up.
-    let stage = hand.drive.stage(data(1), Arc::clone(&register)).await;
+    let stage = harness.drive.stage(data(1), Arc::clone(&record_key)).await;
     let mut stage = stage.unwrap_or_else(|error| panic!("staging: {error}"));
     stage
         .append(Bytes::from_static(b"half"))
         .await
         .expect("an append");
-    let unfinished = hand.try_commit(&register, &draft).await;
+    let unfinished = harness.try_commit(&record_key, &builder).await;
     assert_eq!(unfinished, Err(Error::NotStaged(data(1))), "unfinished");
     drop(stage);
-    let dropped = hand.try_commit(&register, &draft).await;
+    let dropped = harness.try_commit(&record_key, &builder).await;
     assert_eq!(dropped, Err(Error::NotStaged(data(1))), "given up");
     assert_eq!(
-        hand.rows(&register, Want::All).await,
+        harness.records(&record_key, VersionSelector::All).await,
         [],
         "a refused commit leaves no row"
     );
-    let content = bytes(1);
-    hand.stage(data(1), &register, &content).await;
+    let content = pattern(1);
+    harness.stage(data(1), &record_key, &content).await;
     assert_eq!(
-        hand.read(data(1), 0, 1).await,
+        harness.read(data(1), 0, 1).await,
         Err(Error::Missing),
         "staged is not visible"
     );
-    hand.commit(&register, &draft).await;
+    harness.commit(&record_key, &builder).await;
     for (offset, len) in [(0, content.len()), (0, 1), (4_095, 4_098), (70_000, 1)] {
         let from = usize::try_from(offset).unwrap_or(0);
-        let read = hand.read(data(1), offset, len).await;
+        let read = harness.read(data(1), offset, len).await;
         assert_eq!(
             read.as_deref(),
             Ok(&content[from..from + len]),
@@ -61,140 +63,181 @@ pub(super) async fn a_file_counts_once_it_is_staged_and_committed(subject: &mut 
         );
     }
     for (offset, len) in [(70_001, 1), (69_000, 2_000), (u64::MAX, 1)] {
-        let read = hand.read(data(1), offset, len).await;
+        let read = harness.read(data(1), offset, len).await;
         assert!(
             matches!(read, Err(Error::Corrupt(_))),
             "past the end: {read:?}"
         );
     }
-    assert_eq!(hand.read(data(2), 0, 1).await, Err(Error::Missing));
-    hand.commit(&register, &draft).await;
+    assert_eq!(harness.read(data(2), 0, 1).await, Err(Error::Missing));
+    harness.commit(&record_key, &builder).await;
     assert!(
-        hand.read(data(1), 0, 1).await.is_ok(),
+        harness.read(data(1), 0, 1).await.is_ok(),
         "a repeated commit needs no staging"
     );
 }
 
-pub(super) async fn a_row_without_its_shard_is_bare_and_replaces_nothing(
-    subject: &mut impl Subject,
+pub(super) async fn record_without_shard_is_incomplete_and_never_overwrites(
+    factory: &mut impl DriveFactory,
 ) {
-    let hand = hand(subject).await;
-    let register = object("lost");
+    let harness = new_harness(factory).await;
+    let record_key = object("lost");
     let all = Scan {
-        want: Want::All,
-        ..scan_of("")
+        selector: VersionSelector::All,
+        ..prefix_scan("")
     };
-    let drafts = [Draft::new(2).file(data(2)), Draft::new(1).inline(9)];
-    let shardless = drafts.clone().map(|draft| Draft {
+    let builders = [
+        RecordBuilder::new(2).file(data(2)),
+        RecordBuilder::new(1).inline(9),
+    ];
+    let shardless = builders.clone().map(|builder| RecordBuilder {
         inline: Some(NO_SHARD),
-        ..draft
+        ..builder
     });
-    let bare_after = async |drafts: &[Draft]| {
-        for draft in drafts {
-            hand.commit(&register, draft).await;
+    let incomplete_after = async |builders: &[RecordBuilder]| {
+        for builder in builders {
+            harness.commit(&record_key, builder).await;
         }
-        let rows = hand.page(all.clone()).await.rows;
-        Vec::from_iter(rows.iter().map(|row| row.bare))
+        let records = harness.page(all.clone()).await.records;
+        Vec::from_iter(records.iter().map(|record| record.incomplete))
     };
-    assert_eq!(bare_after(&shardless).await, [true, true]);
-    assert_eq!(hand.read(data(2), 0, 1).await, Err(Error::Missing));
-    hand.stage(data(2), &register, b"back").await;
-    assert_eq!(bare_after(&drafts).await, [false, false]);
-    assert_eq!(bare_after(&shardless).await, [false, false], "it came late");
-    assert_eq!(hand.read(data(2), 0, 4).await.as_deref(), Ok(&b"back"[..]));
+    assert_eq!(incomplete_after(&shardless).await, [true, true]);
+    assert_eq!(harness.read(data(2), 0, 1).await, Err(Error::Missing));
+    harness.stage(data(2), &record_key, b"back").await;
+    assert_eq!(incomplete_after(&builders).await, [false, false]);
+    assert_eq!(
+        incomplete_after(&shardless).await,
+        [false, false],
+        "it came late"
+    );
+    assert_eq!(
+        harness.read(data(2), 0, 4).await.as_deref(),
+        Ok(&b"back"[..])
+    );
 }
 
-pub(super) async fn a_staged_file_is_whole_or_gone_after_a_restart(subject: &mut impl Subject) {
-    let first = hand(subject).await;
-    let register = object("waits");
-    first.stage(data(1), &register, &bytes(1)).await;
-    let hand = Hand::new(subject.reopen(first.drive).await);
-    let draft = Draft::new(1).file(data(1));
-    if let Err(error) = hand.try_commit(&register, &draft).await {
+pub(super) async fn staged_file_is_complete_or_absent_after_restart(
+    factory: &mut impl DriveFactory,
+) {
+    let first = new_harness(factory).await;
+    let record_key = object("waits");
+    first.stage(data(1), &record_key, &pattern(1)).await;
+    let harness = Harness::new(factory.reopen(first.drive).await);
+    let builder = RecordBuilder::new(1).file(data(1));
+    if let Err(error) = harness.try_commit(&record_key, &builder).await {
         assert_eq!(error, Error::NotStaged(data(1)), "discarded as an orphan");
         assert_eq!(
-            hand.rows(&register, Want::All).await,
+            harness.records(&record_key, VersionSelector::All).await,
             [],
             "no row without its file"
         );
-        hand.stage(data(1), &register, &bytes(1)).await;
-        hand.commit(&register, &draft).await;
+        harness.stage(data(1), &record_key, &pattern(1)).await;
+        harness.commit(&record_key, &builder).await;
     }
-    let hand = Hand::new(subject.reopen(hand.drive).await);
-    let read = hand.read(data(1), 7, 100).await;
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    let read = harness.read(data(1), 7, 100).await;
     assert_eq!(
         read.as_deref(),
-        Ok(&bytes(1)[7..107]),
+        Ok(&pattern(1)[7..107]),
         "committed, it stays"
     );
 }
 
-pub(super) async fn a_file_leaves_with_its_last_row(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
-    let register = object("last row");
-    hand.stage(data(1), &register, &bytes(1)).await;
-    hand.commit(&register, &Draft::new(1).file(data(1))).await;
-    // A change of tags: a new order of the same version, with the same file.
-    hand.commit(&register, &Draft::born(at(1), at(2)).file(data(1)))
+pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("last row");
+    harness.stage(data(1), &record_key, &pattern(1)).await;
+    harness
+        .commit(&record_key, &RecordBuilder::new(1).file(data(1)))
         .await;
-    hand.settle(2).await;
-    assert_eq!(hand.summary(&register, Want::All).await, [(1, 2, true)]);
+    // A change of tags: a new order of the same version, with the same file.
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::with_seqs(seq_at(1), seq_at(2)).file(data(1)),
+        )
+        .await;
+    harness.mark_committed(2).await;
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        [(1, 2, true)]
+    );
     assert!(
-        hand.read(data(1), 0, 1).await.is_ok(),
+        harness.read(data(1), 0, 1).await.is_ok(),
         "the row that stayed lists it"
     );
     // Replaced by another version id: both stay. Replaced by its own tombstone: gone.
-    hand.stage(data(3), &register, &bytes(3)).await;
-    hand.commit(&register, &Draft::new(3).file(data(3))).await;
-    hand.commit(&register, &Draft::born(at(1), at(4)).kind(Kind::Tombstone))
+    harness.stage(data(3), &record_key, &pattern(3)).await;
+    harness
+        .commit(&record_key, &RecordBuilder::new(3).file(data(3)))
+        .await;
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::with_seqs(seq_at(1), seq_at(4)).kind(RecordKind::Tombstone),
+        )
         .await;
     assert!(
-        hand.read(data(1), 0, 1).await.is_ok(),
+        harness.read(data(1), 0, 1).await.is_ok(),
         "the tombstone is not settled"
     );
-    hand.settle(4).await;
+    harness.mark_committed(4).await;
     assert_eq!(
-        hand.read(data(1), 0, 1).await,
+        harness.read(data(1), 0, 1).await,
         Err(Error::Missing),
         "replaced"
     );
-    assert!(hand.read(data(3), 0, 1).await.is_ok(), "another version's");
-    hand.discard(&register, &[(at(3), at(3))], &[])
+    assert!(
+        harness.read(data(3), 0, 1).await.is_ok(),
+        "another version's"
+    );
+    harness
+        .discard(&record_key, &[(seq_at(3), seq_at(3))], &[])
         .await
         .expect("a discard");
     assert_eq!(
-        hand.read(data(3), 0, 1).await,
+        harness.read(data(3), 0, 1).await,
         Err(Error::Missing),
         "discarded"
     );
     // Null versions replace each other's files.
     let null = object("null files");
     for sequence in 5..=6 {
-        hand.stage(data(sequence), &null, &bytes(5)).await;
-        hand.commit(&null, &Draft::new(sequence).null().file(data(sequence)))
+        harness.stage(data(sequence), &null, &pattern(5)).await;
+        harness
+            .commit(
+                &null,
+                &RecordBuilder::new(sequence).null().file(data(sequence)),
+            )
             .await;
     }
     assert!(
-        hand.read(data(5), 0, 1).await.is_ok(),
+        harness.read(data(5), 0, 1).await.is_ok(),
         "the newer is not settled"
     );
-    hand.settle(6).await;
-    assert_eq!(hand.read(data(5), 0, 1).await, Err(Error::Missing));
-    let hand = Hand::new(subject.reopen(hand.drive).await);
-    let rows = hand.summary(&null, Want::All).await;
-    assert_eq!(rows, [(6, 6, true)], "the older row stays gone");
-    assert!(hand.read(data(6), 70_000, 1).await.is_ok());
+    harness.mark_committed(6).await;
+    assert_eq!(harness.read(data(5), 0, 1).await, Err(Error::Missing));
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    let records = harness.summary(&null, VersionSelector::All).await;
+    assert_eq!(records, [(6, 6, true)], "the older row stays gone");
+    assert!(harness.read(data(6), 70_000, 1).await.is_ok());
 }
 
-pub(super) async fn a_file_stays_for_those_who_read_it(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
-    let register = object("read on");
-    hand.stage(data(1), &register, &bytes(1)).await;
-    hand.commit(&register, &Draft::new(1).file(data(1))).await;
-    let reader = hand.reader(data(1));
-    hand.commit(&register, &Draft::born(at(1), at(2)).kind(Kind::Tombstone))
+pub(super) async fn pinned_file_stays_readable(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("read on");
+    harness.stage(data(1), &record_key, &pattern(1)).await;
+    harness
+        .commit(&record_key, &RecordBuilder::new(1).file(data(1)))
         .await;
-    hand.settle(2).await;
+    let reader = harness.reader(data(1));
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::with_seqs(seq_at(1), seq_at(2)).kind(RecordKind::Tombstone),
+        )
+        .await;
+    harness.mark_committed(2).await;
     let read = async |reader: &dyn ShardReader, offset| {
         let (data, len, direct) = (data(1), 9, offset > 0);
         reader
@@ -206,112 +249,137 @@ pub(super) async fn a_file_stays_for_those_who_read_it(subject: &mut impl Subjec
             })
             .await
     };
-    let late = hand.reader(data(1));
+    let late = harness.reader(data(1));
     assert_eq!(read(&*late, 0).await, Err(Error::Missing), "too late");
     for from in [0, 70_001 - 9] {
         let offset = u64::try_from(from).unwrap_or(0);
         let found = read(&*reader, offset).await;
-        assert_eq!(found.as_deref(), Ok(&bytes(1)[from..from + 9]), "{offset}");
+        assert_eq!(
+            found.as_deref(),
+            Ok(&pattern(1)[from..from + 9]),
+            "{offset}"
+        );
     }
     drop(late);
     assert!(read(&*reader, 0).await.is_ok(), "another reader has done");
     drop(reader);
     // Staged and committed again, it counts again.
-    hand.stage(data(1), &register, &bytes(3)).await;
-    hand.commit(&register, &Draft::new(3).file(data(1))).await;
-    let found = hand.read(data(1), 0, 9).await;
-    assert_eq!(found.as_deref(), Ok(&bytes(3)[..9]), "anew");
-    let hand = Hand::new(subject.reopen(hand.drive).await);
-    assert!(hand.read(data(1), 0, 9).await.is_ok(), "for good");
+    harness.stage(data(1), &record_key, &pattern(3)).await;
+    harness
+        .commit(&record_key, &RecordBuilder::new(3).file(data(1)))
+        .await;
+    let found = harness.read(data(1), 0, 9).await;
+    assert_eq!(found.as_deref(), Ok(&pattern(3)[..9]), "anew");
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    assert!(harness.read(data(1), 0, 9).await.is_ok(), "for good");
 }
 
-pub(super) async fn heal_replaces_a_file_by_a_new_generation(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
-    let register = object("heal");
-    let draft = Draft::new(1).file(data(1));
-    hand.stage(data(1), &register, &bytes(1)).await;
-    hand.commit(&register, &draft).await;
-    hand.stage(data(1), &register, &bytes(2)).await;
-    let read = hand.read(data(1), 0, 9).await;
+pub(super) async fn heal_installs_new_file_generation(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("heal");
+    let builder = RecordBuilder::new(1).file(data(1));
+    harness.stage(data(1), &record_key, &pattern(1)).await;
+    harness.commit(&record_key, &builder).await;
+    harness.stage(data(1), &record_key, &pattern(2)).await;
+    let read = harness.read(data(1), 0, 9).await;
     assert_eq!(
         read.as_deref(),
-        Ok(&bytes(1)[..9]),
+        Ok(&pattern(1)[..9]),
         "the old generation until the commit"
     );
-    hand.commit(&register, &draft).await;
+    harness.commit(&record_key, &builder).await;
     assert_eq!(
-        hand.read(data(1), 0, 9).await.as_deref(),
-        Ok(&bytes(2)[..9]),
+        harness.read(data(1), 0, 9).await.as_deref(),
+        Ok(&pattern(2)[..9]),
         "then the new one"
     );
-    let hand = Hand::new(subject.reopen(hand.drive).await);
+    let harness = Harness::new(factory.reopen(harness.drive).await);
     assert_eq!(
-        hand.read(data(1), 0, 9).await.as_deref(),
-        Ok(&bytes(2)[..9]),
+        harness.read(data(1), 0, 9).await.as_deref(),
+        Ok(&pattern(2)[..9]),
         "for good"
     );
-    assert_eq!(hand.rows(&register, Want::All).await.len(), 1);
+    assert_eq!(
+        harness
+            .records(&record_key, VersionSelector::All)
+            .await
+            .len(),
+        1
+    );
 }
 
-pub(super) async fn a_completed_upload_keeps_its_parts(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
+pub(super) async fn completed_upload_keeps_part_files(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
     let key = object_key("movie");
-    let upload = Arc::new(Register::upload(bucket(), &key, at(1)));
-    let part = |number| Arc::new(Register::part(bucket(), &key, at(1), number));
+    let upload = Arc::new(RecordKey::upload(bucket(), &key, seq_at(1)));
+    let part = |number| Arc::new(RecordKey::part(bucket(), &key, seq_at(1), number));
     let movie = object("movie");
-    hand.commit(&upload, &Draft::new(1)).await;
+    harness.commit(&upload, &RecordBuilder::new(1)).await;
     for number in 1..=2u16 {
         let sequence = u64::from(number) + 1;
-        hand.stage(data(sequence), &part(number), &bytes(2)).await;
-        hand.commit(
-            &part(number),
-            &Draft::new(sequence).null().file(data(sequence)),
-        )
-        .await;
+        harness
+            .stage(data(sequence), &part(number), &pattern(2))
+            .await;
+        harness
+            .commit(
+                &part(number),
+                &RecordBuilder::new(sequence).null().file(data(sequence)),
+            )
+            .await;
     }
     // The third part never reached this drive: heal will bring it.
     let parts = [data(2), data(3), data(4)];
-    hand.commit(&movie, &Draft::new(5).parts(&parts)).await;
-    hand.settle(5).await;
+    harness
+        .commit(&movie, &RecordBuilder::new(5).parts(&parts))
+        .await;
+    harness.mark_committed(5).await;
     for number in 1..=2u16 {
-        let row = at(u64::from(number) + 1);
-        hand.discard(&part(number), &[(row, row)], &parts)
+        let seq = seq_at(u64::from(number) + 1);
+        harness
+            .discard(&part(number), &[(seq, seq)], &parts)
             .await
             .expect("a discard");
     }
-    hand.discard(&upload, &[(at(1), at(1))], &parts)
+    harness
+        .discard(&upload, &[(seq_at(1), seq_at(1))], &parts)
         .await
         .expect("a discard");
     assert_eq!(
-        hand.rows(&part(1), Want::All).await,
+        harness.records(&part(1), VersionSelector::All).await,
         [],
         "the part's row is gone"
     );
     assert!(
-        hand.read(data(2), 0, 1).await.is_ok(),
+        harness.read(data(2), 0, 1).await.is_ok(),
         "its file lives on in the object"
     );
-    assert!(hand.read(data(3), 70_000, 1).await.is_ok());
-    assert_eq!(hand.read(data(4), 0, 1).await, Err(Error::Missing));
-    hand.stage(data(4), &movie, &bytes(4)).await;
-    hand.commit(&movie, &Draft::new(5).parts(&parts)).await;
+    assert!(harness.read(data(3), 70_000, 1).await.is_ok());
+    assert_eq!(harness.read(data(4), 0, 1).await, Err(Error::Missing));
+    harness.stage(data(4), &movie, &pattern(4)).await;
+    harness
+        .commit(&movie, &RecordBuilder::new(5).parts(&parts))
+        .await;
     assert_eq!(
-        hand.read(data(4), 0, 3).await.as_deref(),
-        Ok(&bytes(4)[..3]),
+        harness.read(data(4), 0, 3).await.as_deref(),
+        Ok(&pattern(4)[..3]),
         "healed"
     );
-    let hand = Hand::new(subject.reopen(hand.drive).await);
+    let harness = Harness::new(factory.reopen(harness.drive).await);
     for number in 2..=4 {
         assert!(
-            hand.read(data(number), 0, 1).await.is_ok(),
+            harness.read(data(number), 0, 1).await.is_ok(),
             "part file {number}"
         );
     }
-    hand.commit(&movie, &Draft::born(at(5), at(6)).kind(Kind::Tombstone))
+    harness
+        .commit(
+            &movie,
+            &RecordBuilder::with_seqs(seq_at(5), seq_at(6)).kind(RecordKind::Tombstone),
+        )
         .await;
-    hand.settle(6).await;
+    harness.mark_committed(6).await;
     for number in 2..=4 {
-        let read = hand.read(data(number), 0, 1).await;
+        let read = harness.read(data(number), 0, 1).await;
         assert_eq!(
             read,
             Err(Error::Missing),
@@ -320,37 +388,48 @@ pub(super) async fn a_completed_upload_keeps_its_parts(subject: &mut impl Subjec
     }
 }
 
-pub(super) async fn a_part_and_its_object_keep_each_others_files(subject: &mut impl Subject) {
-    let hand = hand(subject).await;
+pub(super) async fn part_and_object_share_file_references(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
     let key = object_key("film");
-    let part = |number| Arc::new(Register::part(bucket(), &key, at(1), number));
+    let part = |number| Arc::new(RecordKey::part(bucket(), &key, seq_at(1), number));
     let film = object("film");
     for number in 1..=2u16 {
         let sequence = u64::from(number) + 1;
-        hand.stage(data(sequence), &part(number), &bytes(2)).await;
-        let draft = Draft::new(sequence).null().file(data(sequence));
-        hand.commit(&part(number), &draft).await;
+        harness
+            .stage(data(sequence), &part(number), &pattern(2))
+            .await;
+        let builder = RecordBuilder::new(sequence).null().file(data(sequence));
+        harness.commit(&part(number), &builder).await;
     }
-    let both = Draft::new(5).parts(&[data(2), data(3)]);
-    hand.commit(&film, &both).await;
+    let both = RecordBuilder::new(5).parts(&[data(2), data(3)]);
+    harness.commit(&film, &both).await;
     // The first part goes: its file is the object's. The object goes: the second is the part's.
-    hand.discard(&part(1), &[(at(2), at(2))], &[])
+    harness
+        .discard(&part(1), &[(seq_at(2), seq_at(2))], &[])
         .await
         .expect("a discard");
-    assert!(hand.read(data(2), 0, 1).await.is_ok(), "the object's");
-    hand.commit(&film, &Draft::born(at(5), at(6)).kind(Kind::Tombstone))
+    assert!(harness.read(data(2), 0, 1).await.is_ok(), "the object's");
+    harness
+        .commit(
+            &film,
+            &RecordBuilder::with_seqs(seq_at(5), seq_at(6)).kind(RecordKind::Tombstone),
+        )
         .await;
-    hand.settle(6).await;
-    assert_eq!(hand.read(data(2), 0, 1).await, Err(Error::Missing));
-    let hand = Hand::new(subject.reopen(hand.drive).await);
-    assert!(hand.read(data(3), 0, 1).await.is_ok(), "the part's");
-    hand.commit(&film, &Draft::new(7).parts(&[data(3)])).await;
-    hand.discard(&part(2), &[(at(3), at(3))], &[])
+    harness.mark_committed(6).await;
+    assert_eq!(harness.read(data(2), 0, 1).await, Err(Error::Missing));
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    assert!(harness.read(data(3), 0, 1).await.is_ok(), "the part's");
+    harness
+        .commit(&film, &RecordBuilder::new(7).parts(&[data(3)]))
+        .await;
+    harness
+        .discard(&part(2), &[(seq_at(3), seq_at(3))], &[])
         .await
         .expect("a discard");
-    assert!(hand.read(data(3), 0, 1).await.is_ok(), "completed again");
-    hand.discard(&film, &[(at(7), at(7))], &[])
+    assert!(harness.read(data(3), 0, 1).await.is_ok(), "completed again");
+    harness
+        .discard(&film, &[(seq_at(7), seq_at(7))], &[])
         .await
         .expect("a discard");
-    assert_eq!(hand.read(data(3), 0, 1).await, Err(Error::Missing));
+    assert_eq!(harness.read(data(3), 0, 1).await, Err(Error::Missing));
 }

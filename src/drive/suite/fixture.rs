@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use types::{
-    BucketId, DataId, DeploymentId, DriveId, Epoch, Etag, Geometry, Head, Kind, ObjectKey, Order,
-    Placed, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
+    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
-use crate::contract::{
-    Commit, Committed, Discard, Drive, Error, Fence, Identity, Row, RowAnswer, RowsRequest, Scan,
-    ScanPage, SettleMark, Settles, ShardRead, ShardReader, Want,
+use crate::api::{
+    Commit, CommitWatermark, Committed, Discard, Drive, DriveRecord, Error, Fence, Identity,
+    Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, VersionSelector,
+    WatermarkUpdate,
 };
-use crate::register::{Register, Space};
+use crate::record_key::{KeySpace, RecordKey};
 
 /// The epoch in which most things happen.
 pub(super) const EPOCH: u64 = 10;
@@ -26,7 +27,7 @@ pub(super) fn identity() -> Identity {
         drive: DriveId::from_bytes([2; 16]),
         pool: 0,
         set: 0,
-        place: 0,
+        drive_index: 0,
     }
 }
 
@@ -38,8 +39,8 @@ pub(super) fn object_key(text: &str) -> ObjectKey {
     ObjectKey::parse(text).expect("the suite's keys are legal")
 }
 
-pub(super) fn object(text: &str) -> Arc<Register> {
-    Arc::new(Register::object(bucket(), &object_key(text)))
+pub(super) fn object(text: &str) -> Arc<RecordKey> {
+    Arc::new(RecordKey::object(bucket(), &object_key(text)))
 }
 
 pub(super) fn data(number: u64) -> DataId {
@@ -49,8 +50,8 @@ pub(super) fn data(number: u64) -> DataId {
 }
 
 /// The order of that sequence in [`EPOCH`].
-pub(super) fn at(sequence: u64) -> Order {
-    Order::new(Epoch::new(1, EPOCH), sequence)
+pub(super) fn seq_at(sequence: u64) -> SequenceNumber {
+    SequenceNumber::new(Epoch::new(1, EPOCH), sequence)
 }
 
 pub(super) fn fence(index: u64) -> Fence {
@@ -62,35 +63,35 @@ pub(super) fn fence(index: u64) -> Fence {
 
 /// A row in the making. Its bytes follow from its order, so that no two rows are alike.
 #[derive(Clone)]
-pub(super) struct Draft {
-    pub(super) head: Head,
+pub(super) struct RecordBuilder {
+    pub(super) header: RecordHeader,
     pub(super) files: Vec<DataId>,
     pub(super) inline: Option<Bytes>,
 }
 
-impl Draft {
+impl RecordBuilder {
     /// An empty object of the version that was born then.
-    pub(super) fn born(born: Order, order: Order) -> Self {
+    pub(super) fn with_seqs(created_seq: SequenceNumber, seq: SequenceNumber) -> Self {
         let mut etag = [0; 16];
-        etag[8..].copy_from_slice(&order.sequence.to_le_bytes());
-        let head = Head {
-            kind: Kind::Object,
-            version: VersionId::Born(born),
-            born,
-            order,
-            prev: Order::ZERO,
+        etag[8..].copy_from_slice(&seq.sequence.to_le_bytes());
+        let header = RecordHeader {
+            kind: RecordKind::Object,
+            version: VersionId::Versioned(created_seq),
+            created_seq,
+            seq,
+            prev: SequenceNumber::ZERO,
             size: 0,
-            modified: Timestamp::from_millis(1_700_000_000_000 + order.sequence),
+            modified: Timestamp::from_millis(1_700_000_000_000 + seq.sequence),
             etag: Etag::Md5(etag),
             geometry: Geometry::new(2, 1).expect("2+1 is a geometry"),
             rotation: 1,
             write_set: types::WriteSet::Any,
             class: StorageClass::Standard,
-            placed: Placed::Nowhere,
-            data: data(order.sequence),
+            location: DataLocation::None,
+            data_id: data(seq.sequence),
         };
         Self {
-            head,
+            header,
             files: Vec::new(),
             inline: None,
         }
@@ -98,75 +99,75 @@ impl Draft {
 
     /// An empty object, created by that sequence.
     pub(super) fn new(sequence: u64) -> Self {
-        Self::born(at(sequence), at(sequence))
+        Self::with_seqs(seq_at(sequence), seq_at(sequence))
     }
 
     pub(super) fn null(mut self) -> Self {
-        self.head.version = VersionId::Null;
+        self.header.version = VersionId::Null;
         self
     }
 
-    pub(super) fn kind(mut self, kind: Kind) -> Self {
-        self.head.kind = kind;
+    pub(super) fn kind(mut self, kind: RecordKind) -> Self {
+        self.header.kind = kind;
         self
     }
 
     /// With a frame beside it.
     pub(super) fn inline(mut self, len: usize) -> Self {
-        self.head.placed = Placed::Inline;
-        self.head.size = len as u64;
-        let byte = self.head.order.to_bytes()[15];
+        self.header.location = DataLocation::Inline;
+        self.header.size = len as u64;
+        let byte = self.header.seq.to_bytes()[15];
         self.inline = Some(vec![byte; 32 + len].into());
         self
     }
 
     /// With one shard file.
     pub(super) fn file(mut self, data: DataId) -> Self {
-        self.head.placed = Placed::File;
-        self.head.data = data;
+        self.header.location = DataLocation::File;
+        self.header.data_id = data;
         self.files = vec![data];
         self
     }
 
     /// Made of parts.
     pub(super) fn parts(mut self, parts: &[DataId]) -> Self {
-        self.head.placed = Placed::Parts;
+        self.header.location = DataLocation::Parts;
         self.files = parts.to_vec();
         self
     }
 
-    pub(super) fn row(&self) -> Arc<Row> {
-        let tail = format!("tail of {:?}", self.head.order).into();
-        Arc::new(Row {
-            head: self.head,
+    pub(super) fn build(&self) -> Arc<Record> {
+        let metadata = format!("tail of {:?}", self.header.seq).into();
+        Arc::new(Record {
+            header: self.header,
             files: self.files.clone().into(),
-            tail,
+            metadata,
         })
     }
 }
 
 /// A drive with the suite's ways of asking.
-pub(super) struct Hand {
+pub(super) struct Harness {
     pub(super) drive: Arc<dyn Drive>,
 }
 
-impl Hand {
+impl Harness {
     pub(super) fn new(drive: Arc<dyn Drive>) -> Self {
         Self { drive }
     }
 
-    pub(super) async fn commit_under(
+    pub(super) async fn commit_with_fence(
         &self,
         fence: Fence,
-        register: &Arc<Register>,
-        draft: &Draft,
+        record_key: &Arc<RecordKey>,
+        builder: &RecordBuilder,
     ) -> Result<Committed, Error> {
-        let (register, inline) = (Arc::clone(register), draft.inline.clone());
+        let (record_key, inline) = (Arc::clone(record_key), builder.inline.clone());
         self.drive
             .commit(Commit {
                 fence,
-                register,
-                row: draft.row(),
+                record_key,
+                record: builder.build(),
                 inline,
             })
             .await
@@ -174,115 +175,131 @@ impl Hand {
 
     pub(super) async fn try_commit(
         &self,
-        register: &Arc<Register>,
-        draft: &Draft,
+        record_key: &Arc<RecordKey>,
+        builder: &RecordBuilder,
     ) -> Result<Committed, Error> {
-        self.commit_under(fence(EPOCH), register, draft).await
+        self.commit_with_fence(fence(EPOCH), record_key, builder)
+            .await
     }
 
-    pub(super) async fn commit(&self, register: &Arc<Register>, draft: &Draft) -> Committed {
-        let committed = self.try_commit(register, draft).await;
-        committed.unwrap_or_else(|error| panic!("commit of {:?}: {error}", draft.head.order))
-    }
-
-    pub(super) async fn try_rows(
+    pub(super) async fn commit(
         &self,
-        register: &Arc<Register>,
-        want: Want,
-    ) -> Result<Vec<RowAnswer>, Error> {
-        self.ask(register, want, None).await
+        record_key: &Arc<RecordKey>,
+        builder: &RecordBuilder,
+    ) -> Committed {
+        let committed = self.try_commit(record_key, builder).await;
+        committed.unwrap_or_else(|error| panic!("commit of {:?}: {error}", builder.header.seq))
     }
 
-    pub(super) async fn raise(
+    pub(super) async fn try_records(
         &self,
-        register: &Arc<Register>,
+        record_key: &Arc<RecordKey>,
+        selector: VersionSelector,
+    ) -> Result<Vec<DriveRecord>, Error> {
+        self.read_records(record_key, selector, None).await
+    }
+
+    pub(super) async fn fenced_read(
+        &self,
+        record_key: &Arc<RecordKey>,
         fence: Fence,
-    ) -> Result<Vec<RowAnswer>, Error> {
-        self.ask(register, Want::Latest, Some(fence)).await
+    ) -> Result<Vec<DriveRecord>, Error> {
+        self.read_records(record_key, VersionSelector::Latest, Some(fence))
+            .await
     }
 
-    async fn ask(
+    async fn read_records(
         &self,
-        register: &Arc<Register>,
-        want: Want,
-        raise: Option<Fence>,
-    ) -> Result<Vec<RowAnswer>, Error> {
-        let (slot, register) = (Slot::new(SLOT), Arc::clone(register));
+        record_key: &Arc<RecordKey>,
+        selector: VersionSelector,
+        raise_fence: Option<Fence>,
+    ) -> Result<Vec<DriveRecord>, Error> {
+        let (slot, record_key) = (Slot::new(SLOT), Arc::clone(record_key));
         self.drive
-            .rows(RowsRequest {
-                raise,
+            .read_records(RecordsRequest {
+                raise_fence,
                 slot,
-                register,
-                want,
+                record_key,
+                selector,
             })
             .await
     }
 
-    pub(super) async fn rows(&self, register: &Arc<Register>, want: Want) -> Vec<RowAnswer> {
-        let rows = self.try_rows(register, want).await;
-        rows.unwrap_or_else(|error| panic!("rows of {register:?}, {want:?}: {error}"))
+    pub(super) async fn records(
+        &self,
+        record_key: &Arc<RecordKey>,
+        selector: VersionSelector,
+    ) -> Vec<DriveRecord> {
+        let records = self.try_records(record_key, selector).await;
+        records.unwrap_or_else(|error| panic!("rows of {record_key:?}, {selector:?}: {error}"))
     }
 
     /// `(sequence of birth, sequence, settled)` of each row.
     pub(super) async fn summary(
         &self,
-        register: &Arc<Register>,
-        want: Want,
+        record_key: &Arc<RecordKey>,
+        selector: VersionSelector,
     ) -> Vec<(u64, u64, bool)> {
-        let rows = self.rows(register, want).await;
-        let line = |row: &RowAnswer| (row.head.born.sequence, row.head.order.sequence, row.settled);
-        rows.iter().map(line).collect()
+        let records = self.records(record_key, selector).await;
+        let summarize = |record: &DriveRecord| {
+            (
+                record.header.created_seq.sequence,
+                record.header.seq.sequence,
+                record.committed,
+            )
+        };
+        records.iter().map(summarize).collect()
     }
 
     /// All of [`EPOCH`] up to that sequence is settled, and that is in force.
-    pub(super) async fn settle(&self, settled: u64) {
-        self.settle_all(Settles {
-            marks: vec![mark(EPOCH, settled)],
-            ..Settles::default()
+    pub(super) async fn mark_committed(&self, committed: u64) {
+        self.apply_watermarks(WatermarkUpdate {
+            watermarks: vec![watermark(EPOCH, committed)],
+            ..WatermarkUpdate::default()
         })
         .await;
     }
 
-    pub(super) async fn settle_all(&self, settles: Settles) {
-        self.drive.settle(settles);
+    pub(super) async fn apply_watermarks(&self, update: WatermarkUpdate) {
+        self.drive.mark_committed(update);
         self.barrier().await;
     }
 
     /// After this, what was told before is in force.
     pub(super) async fn barrier(&self) {
         // Positions grow with every commit, so no barrier is a repetition.
-        let sequence = self.drive.positions().0 + 1;
+        let sequence = self.drive.log_positions().0 + 1;
         let fence = Fence {
             slot: Slot::new(BARRIER_SLOT),
             epoch: Epoch::new(1, EPOCH),
         };
-        let elsewhere = BucketId::from_u64(u64::MAX);
-        let register = Arc::new(Register::object(elsewhere, &object_key("barrier")));
-        let draft = Draft::new(sequence).null();
-        let committed = self.commit_under(fence, &register, &draft).await;
+        let other_bucket = BucketId::from_u64(u64::MAX);
+        let record_key = Arc::new(RecordKey::object(other_bucket, &object_key("barrier")));
+        let builder = RecordBuilder::new(sequence).null();
+        let committed = self.commit_with_fence(fence, &record_key, &builder).await;
         committed.unwrap_or_else(|error| panic!("commit of a barrier: {error}"));
     }
 
     pub(super) async fn discard(
         &self,
-        register: &Arc<Register>,
-        rows: &[(Order, Order)],
+        record_key: &Arc<RecordKey>,
+        records: &[(SequenceNumber, SequenceNumber)],
         keep: &[DataId],
     ) -> Result<(), Error> {
-        let (register, fence) = (Arc::clone(register), fence(EPOCH));
+        let (record_key, fence) = (Arc::clone(record_key), fence(EPOCH));
         let discard = Discard {
             fence,
-            register,
-            rows: rows.to_vec(),
+            record_key,
+            records: records.to_vec(),
             keep: keep.into(),
         };
         self.drive.discard(discard).await
     }
 
     /// Stages a whole file.
-    pub(super) async fn stage(&self, data: DataId, register: &Arc<Register>, bytes: &[u8]) {
+    pub(super) async fn stage(&self, data: DataId, record_key: &Arc<RecordKey>, bytes: &[u8]) {
         let staged = async {
-            let mut stage = self.drive.stage(data, Arc::clone(register)).await?;
+            let mut stage = self.drive.stage(data, Arc::clone(record_key)).await?;
             for frames in bytes.chunks(1000) {
                 stage.append(Bytes::copy_from_slice(frames)).await?;
             }
@@ -328,18 +345,18 @@ impl Hand {
         loop {
             let page = self.page(scan.clone()).await;
             let start = scan.start.as_slice().max(&scan.prefix).to_vec();
-            for row in &page.rows {
-                let register = scanned(&page, row.register.clone());
+            for record in &page.records {
+                let record_key = scanned_key(&page, record.record_key.clone());
                 assert!(
-                    register.as_bytes() >= start.as_slice(),
-                    "{register:?} is below the start"
+                    record_key.as_bytes() >= start.as_slice(),
+                    "{record_key:?} is below the start"
                 );
                 assert!(
-                    register.as_bytes().starts_with(&scan.prefix),
-                    "{register:?} is outside"
+                    record_key.as_bytes().starts_with(&scan.prefix),
+                    "{record_key:?} is outside"
                 );
-                let key = String::from_utf8_lossy(register.key()).into_owned();
-                found.push((key, row.head.order.sequence, row.settled));
+                let key = String::from_utf8_lossy(record_key.key()).into_owned();
+                found.push((key, record.header.seq.sequence, record.committed));
             }
             match page.next {
                 Some(next) => {
@@ -353,34 +370,34 @@ impl Hand {
 }
 
 /// A scanned row's register.
-pub(super) fn scanned(page: &ScanPage, range: std::ops::Range<u32>) -> Register {
+pub(super) fn scanned_key(page: &ScanPage, range: std::ops::Range<u32>) -> RecordKey {
     let range = usize::try_from(range.start)
         .ok()
         .zip(usize::try_from(range.end).ok());
-    let bytes = range.and_then(|(from, to)| page.names.get(from..to));
+    let bytes = range.and_then(|(from, to)| page.key_bytes.get(from..to));
     bytes
-        .and_then(Register::from_bytes)
+        .and_then(RecordKey::from_bytes)
         .expect("a scanned row names a register of its page")
 }
 
-pub(super) fn mark(index: u64, settled: u64) -> SettleMark {
+pub(super) fn watermark(index: u64, committed: u64) -> CommitWatermark {
     let (slot, epoch) = (Slot::new(SLOT), Epoch::new(1, index));
-    SettleMark {
+    CommitWatermark {
         slot,
         epoch,
-        settled,
+        committed,
         complete: 0,
     }
 }
 
 /// A scan of the suite's objects.
-pub(super) fn scan_of(prefix: &str) -> Scan {
-    let prefix = Register::prefix(bucket(), Space::Objects, prefix);
+pub(super) fn prefix_scan(prefix: &str) -> Scan {
+    let prefix = RecordKey::prefix(bucket(), KeySpace::Objects, prefix);
     Scan {
         start: prefix.clone(),
         prefix,
         delimiter: None,
-        want: Want::Latest,
-        rows_max: 1000,
+        selector: VersionSelector::Latest,
+        max_records: 1000,
     }
 }

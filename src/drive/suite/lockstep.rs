@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use types::{Kind, Order};
+use types::{RecordKind, SequenceNumber};
 
-use super::Subject;
-use super::fixture::{Draft, Hand, at, data, identity, object, scan_of};
-use crate::contract::{Drive, RowAnswer, Scan, Want};
-use crate::register::Register;
-use crate::twin::Twin;
+use super::DriveFactory;
+use super::fixture::{Harness, RecordBuilder, data, identity, object, prefix_scan, seq_at};
+use crate::api::{Drive, DriveRecord, Scan, VersionSelector};
+use crate::memory::MemoryDrive;
+use crate::record_key::RecordKey;
 
 const HISTORIES: u64 = 4;
 const STEPS: u64 = 300;
-const REGISTERS: u64 = 24;
+const KEY_COUNT: u64 = 24;
 
 /// A source of repeatable choices (xorshift).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -27,13 +27,13 @@ impl Dice {
 }
 
 struct Pair {
-    subject: Hand,
-    twin: Hand,
+    tested: Harness,
+    model: Harness,
     sequence: u64,
-    settled: u64,
+    committed: u64,
 }
 
-fn register(number: u64) -> Arc<Register> {
+fn numbered_key(number: u64) -> Arc<RecordKey> {
     object(&format!(
         "{}/{}/{number}",
         ["a", "b", "bb"][usize::try_from(number % 3).unwrap_or(0)],
@@ -42,187 +42,199 @@ fn register(number: u64) -> Arc<Register> {
 }
 
 impl Pair {
-    async fn step(&mut self, dice: &mut Dice) {
-        let register = register(dice.below(REGISTERS));
-        match dice.below(20) {
-            0..=9 => self.create(&register, dice).await,
-            10..=12 => self.change(&register, dice).await,
-            13 => self.repeat(&register).await,
-            14 => self.discard(&register, dice).await,
+    async fn step(&mut self, rng: &mut Rng) {
+        let record_key = numbered_key(rng.below(KEY_COUNT));
+        match rng.below(20) {
+            0..=9 => self.create(&record_key, rng).await,
+            10..=12 => self.change(&record_key, rng).await,
+            13 => self.repeat(&record_key).await,
+            14 => self.discard(&record_key, rng).await,
             15..=16 => {
-                self.settled += dice.below(self.sequence - self.settled + 1);
-                self.subject.settle(self.settled).await;
-                self.twin.settle(self.settled).await;
+                self.committed += rng.below(self.sequence - self.committed + 1);
+                self.tested.mark_committed(self.committed).await;
+                self.model.mark_committed(self.committed).await;
             }
-            17 => self.compare_scans(dice).await,
-            _ => self.compare(&register).await,
+            17 => self.compare_scans(rng).await,
+            _ => self.compare(&record_key).await,
         }
     }
 
-    fn next(&mut self) -> Order {
+    fn next_seq(&mut self) -> SequenceNumber {
         self.sequence += 1;
-        at(self.sequence)
+        seq_at(self.sequence)
     }
 
-    async fn create(&mut self, register: &Arc<Register>, dice: &mut Dice) {
-        let order = self.next();
-        let draft = Draft::born(order, order);
-        let draft = if dice.below(2) == 0 {
-            draft.null()
+    async fn create(&mut self, record_key: &Arc<RecordKey>, rng: &mut Rng) {
+        let seq = self.next_seq();
+        let builder = RecordBuilder::with_seqs(seq, seq);
+        let builder = if rng.below(2) == 0 {
+            builder.null()
         } else {
-            draft
+            builder
         };
-        let draft = match dice.below(8) {
-            0 => draft.kind(Kind::Marker),
-            1..=2 => draft.file(data(order.sequence)),
-            _ => draft.inline(usize::try_from(dice.below(3000)).unwrap_or(0)),
+        let builder = match rng.below(8) {
+            0 => builder.kind(RecordKind::DeleteMarker),
+            1..=2 => builder.file(data(seq.sequence)),
+            _ => builder.inline(usize::try_from(rng.below(3000)).unwrap_or(0)),
         };
-        for hand in [&self.subject, &self.twin] {
-            for file in &draft.files {
-                hand.stage(*file, register, &order.sequence.to_be_bytes())
+        for harness in [&self.tested, &self.model] {
+            for file in &builder.files {
+                harness
+                    .stage(*file, record_key, &seq.sequence.to_be_bytes())
                     .await;
             }
-            hand.commit(register, &draft).await;
+            harness.commit(record_key, &builder).await;
         }
     }
 
     /// A change of tags or a deletion of the newest version.
-    async fn change(&mut self, register: &Arc<Register>, dice: &mut Dice) {
-        let rows = self.twin.rows(register, Want::All).await;
-        let Some(newest) = rows.first().filter(|row| row.head.kind == Kind::Object) else {
+    async fn change(&mut self, record_key: &Arc<RecordKey>, rng: &mut Rng) {
+        let records = self.model.records(record_key, VersionSelector::All).await;
+        let Some(newest) = records
+            .first()
+            .filter(|record| record.header.kind == RecordKind::Object)
+        else {
             return;
         };
-        let mut draft = Draft {
-            head: newest.head,
+        let mut builder = RecordBuilder {
+            header: newest.header,
             files: Vec::new(),
             inline: newest.inline.clone(),
         };
-        draft.head.order = self.next();
-        if dice.below(2) == 0 {
-            draft.head.kind = Kind::Tombstone;
-            draft.head.placed = types::Placed::Nowhere;
-            draft.inline = None;
-        } else if let Some(row) = &newest.row {
-            draft.files = row.files.to_vec();
+        builder.header.seq = self.next_seq();
+        if rng.below(2) == 0 {
+            builder.header.kind = RecordKind::Tombstone;
+            builder.header.location = types::DataLocation::None;
+            builder.inline = None;
+        } else if let Some(record) = &newest.record {
+            builder.files = record.files.to_vec();
         }
-        self.commit_both(register, &draft).await;
+        self.commit_both(record_key, &builder).await;
     }
 
     /// Heal: a row that is there already.
-    async fn repeat(&mut self, register: &Arc<Register>) {
-        let rows = self.twin.rows(register, Want::All).await;
-        if let Some(RowAnswer {
-            head,
-            row: Some(row),
+    async fn repeat(&mut self, record_key: &Arc<RecordKey>) {
+        let records = self.model.records(record_key, VersionSelector::All).await;
+        if let Some(DriveRecord {
+            header,
+            record: Some(record),
             inline,
             ..
-        }) = rows.first()
+        }) = records.first()
         {
-            let draft = Draft {
-                head: *head,
-                files: row.files.to_vec(),
+            let builder = RecordBuilder {
+                header: *header,
+                files: record.files.to_vec(),
                 inline: inline.clone(),
             };
-            self.commit_both(register, &draft).await;
+            self.commit_both(record_key, &builder).await;
         }
     }
 
-    async fn commit_both(&self, register: &Arc<Register>, draft: &Draft) {
-        self.subject.commit(register, draft).await;
-        self.twin.commit(register, draft).await;
+    async fn commit_both(&self, record_key: &Arc<RecordKey>, builder: &RecordBuilder) {
+        self.tested.commit(record_key, builder).await;
+        self.model.commit(record_key, builder).await;
     }
 
-    async fn discard(&mut self, register: &Arc<Register>, dice: &mut Dice) {
-        let rows = self.twin.rows(register, Want::All).await;
-        let gone = rows.iter().filter(|_| dice.below(3) == 0);
-        let gone: Vec<_> = gone.map(|row| (row.head.born, row.head.order)).collect();
-        for hand in [&self.subject, &self.twin] {
-            hand.discard(register, &gone, &[]).await.expect("a discard");
+    async fn discard(&mut self, record_key: &Arc<RecordKey>, rng: &mut Rng) {
+        let records = self.model.records(record_key, VersionSelector::All).await;
+        let targets = records.iter().filter(|_| rng.below(3) == 0);
+        let targets: Vec<_> = targets
+            .map(|record| (record.header.created_seq, record.header.seq))
+            .collect();
+        for harness in [&self.tested, &self.model] {
+            harness
+                .discard(record_key, &targets, &[])
+                .await
+                .expect("a discard");
         }
     }
 
-    async fn compare(&self, register: &Arc<Register>) {
+    async fn compare(&self, record_key: &Arc<RecordKey>) {
         let (found, expected) = (
-            self.subject.rows(register, Want::All).await,
-            self.twin.rows(register, Want::All).await,
+            self.tested.records(record_key, VersionSelector::All).await,
+            self.model.records(record_key, VersionSelector::All).await,
         );
-        assert_eq!(found, expected, "{register:?}");
+        assert_eq!(found, expected, "{record_key:?}");
         for data in expected
             .iter()
-            .flat_map(|row| row.row.iter().flat_map(|row| row.files.iter()))
+            .flat_map(|record| record.record.iter().flat_map(|record| record.files.iter()))
         {
             let (found, expected) = (
-                self.subject.read(*data, 0, 8).await,
-                self.twin.read(*data, 0, 8).await,
+                self.tested.read(*data, 0, 8).await,
+                self.model.read(*data, 0, 8).await,
             );
-            assert_eq!(found, expected, "file {data} of {register:?}");
+            assert_eq!(found, expected, "file {data} of {record_key:?}");
         }
-        for want in [Want::Latest, Want::Null] {
-            let found = self.subject.summary(register, want).await;
-            let expected = self.twin.summary(register, want).await;
+        for selector in [VersionSelector::Latest, VersionSelector::Null] {
+            let found = self.tested.summary(record_key, selector).await;
+            let expected = self.model.summary(record_key, selector).await;
             assert_eq!(
                 found.get(..expected.len()),
                 Some(&expected[..]),
-                "{register:?}, {want:?}"
+                "{record_key:?}, {selector:?}"
             );
         }
     }
 
-    async fn compare_scans(&self, dice: &mut Dice) {
-        let prefix = ["", "a/", "b", "bb/1"][usize::try_from(dice.below(4)).unwrap_or(0)];
-        let start = register(dice.below(REGISTERS)).as_bytes().to_vec();
-        let rows_max = usize::try_from(1 + dice.below(40)).unwrap_or(1);
+    async fn compare_scans(&self, rng: &mut Rng) {
+        let prefix = ["", "a/", "b", "bb/1"][usize::try_from(rng.below(4)).unwrap_or(0)];
+        let start = numbered_key(rng.below(KEY_COUNT)).as_bytes().to_vec();
+        let max_records = usize::try_from(1 + rng.below(40)).unwrap_or(1);
         let scan = Scan {
             start,
-            rows_max,
-            want: Want::All,
-            ..scan_of(prefix)
+            max_records,
+            selector: VersionSelector::All,
+            ..prefix_scan(prefix)
         };
         let (found, expected) = (
-            self.subject.scan(scan.clone()).await,
-            self.twin.scan(scan.clone()).await,
+            self.tested.scan(scan.clone()).await,
+            self.model.scan(scan.clone()).await,
         );
         assert_eq!(found, expected, "{scan:?}");
         // With a delimiter a drive may return more, but every group that the twin shows.
         let delimiter = Some(Arc::from(&b"/"[..]));
         let scan = Scan {
             delimiter,
-            want: Want::Latest,
+            selector: VersionSelector::Latest,
             ..scan
         };
         let (found, expected) = (
-            self.subject.scan(scan.clone()).await,
-            self.twin.scan(scan.clone()).await,
+            self.tested.scan(scan.clone()).await,
+            self.model.scan(scan.clone()).await,
         );
-        for row in &expected {
-            assert!(found.contains(row), "{row:?} of {scan:?} in {found:?}");
+        for record in &expected {
+            assert!(
+                found.contains(record),
+                "{record:?} of {scan:?} in {found:?}"
+            );
         }
     }
 }
 
-pub(super) async fn any_history_reads_as_in_the_twin(subject: &mut impl Subject) {
+pub(super) async fn random_histories_match_memory_drive(factory: &mut impl DriveFactory) {
     for history in 1..=HISTORIES {
-        let mut dice = Dice(history.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let drive = subject.make().await;
-        let twin: Arc<dyn Drive> = Arc::new(Twin::new(identity(), history));
+        let mut rng = Rng(history.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let drive = factory.create().await;
+        let model: Arc<dyn Drive> = Arc::new(MemoryDrive::new(identity(), history));
         let mut pair = Pair {
-            subject: Hand::new(drive),
-            twin: Hand::new(twin),
+            tested: Harness::new(drive),
+            model: Harness::new(model),
             sequence: 0,
-            settled: 0,
+            committed: 0,
         };
         for step in 0..STEPS {
-            pair.step(&mut dice).await;
+            pair.step(&mut rng).await;
             if step % 200 == 150 {
-                pair.subject = Hand::new(subject.reopen(pair.subject.drive).await);
+                pair.tested = Harness::new(factory.reopen(pair.tested.drive).await);
                 // What was told last is in force on both again.
                 pair.sequence += 1;
-                pair.subject.settle(pair.settled).await;
-                pair.twin.settle(pair.settled).await;
+                pair.tested.mark_committed(pair.committed).await;
+                pair.model.mark_committed(pair.committed).await;
             }
         }
-        for number in 0..REGISTERS {
-            pair.compare(&register(number)).await;
+        for number in 0..KEY_COUNT {
+            pair.compare(&numbered_key(number)).await;
         }
     }
 }

@@ -18,9 +18,9 @@ use types::{DataId, DeploymentId, Geometry};
 
 use crate::measure::{Coder, GEOMETRIES, head, line, measure};
 
-struct Ours(Codec);
+struct SarsenCoder(Codec);
 
-impl Coder for Ours {
+impl Coder for SarsenCoder {
     fn encode(&self, shards: &mut [&mut [u8]]) {
         let (data, parity) = shards.split_at_mut(self.0.geometry().data());
         let data: Vec<&[u8]> = data.iter().map(|shard| &**shard).collect();
@@ -39,9 +39,9 @@ impl Coder for Ours {
     }
 }
 
-struct Crate(ReedSolomon);
+struct ReferenceCoder(ReedSolomon);
 
-impl Coder for Crate {
+impl Coder for ReferenceCoder {
     fn encode(&self, shards: &mut [&mut [u8]]) {
         self.0.encode(shards).expect("a whole stripe");
     }
@@ -50,7 +50,7 @@ impl Coder for Crate {
         let mut flagged: Vec<(&mut [u8], bool)> = shards
             .iter_mut()
             .enumerate()
-            .map(|(at, shard)| (&mut **shard, at >= 2))
+            .map(|(index, shard)| (&mut **shard, index >= 2))
             .collect();
         self.0
             .reconstruct_data(&mut flagged)
@@ -60,9 +60,9 @@ impl Coder for Crate {
 
 /// Copies as many shards as a codec computes: what memory allows. A code of two data shards and two parity
 /// shards reads and writes the same.
-struct Copying(usize);
+struct CopyBaseline(usize);
 
-impl Coder for Copying {
+impl Coder for CopyBaseline {
     fn encode(&self, shards: &mut [&mut [u8]]) {
         let (data, parity) = shards.split_at_mut(self.0);
         for (from, to) in data.iter().cycle().zip(parity) {
@@ -80,45 +80,45 @@ impl Coder for Copying {
 
 fn main() {
     // `cargo bench -p erasure --bench kernel -- NAME` measures only the codecs named alike.
-    let named = env::args()
+    let filter = env::args()
         .skip(1)
         .find(|argument| !argument.starts_with("--"));
-    let measured = |name: &str| named.as_ref().is_none_or(|named| name.contains(named));
+    let is_selected = |name: &str| filter.as_ref().is_none_or(|filter| name.contains(filter));
     println!("{}", head());
     for (data, parity) in GEOMETRIES {
         let geometry = geometry(data, parity);
         for kernel in Kernel::available()
             .into_iter()
-            .filter(|kernel| measured(kernel.name()))
+            .filter(|kernel| is_selected(kernel.name()))
         {
-            let coder = Ours(Codec::with_kernel(geometry, kernel));
+            let coder = SarsenCoder(Codec::with_kernel(geometry, kernel));
             let speed = measure(&coder, data, parity);
             println!("{}", line(kernel.name(), data, parity, &speed));
         }
-        if measured("copying") {
-            let speed = measure(&Copying(data), data, parity);
+        if is_selected("copying") {
+            let speed = measure(&CopyBaseline(data), data, parity);
             println!("{}", line("copying", data, parity, &speed));
         }
-        if measured("reed-solomon-erasure") {
-            let oracle = Crate(ReedSolomon::new(data, parity).expect("a legal geometry"));
+        if is_selected("reed-solomon-erasure") {
+            let oracle = ReferenceCoder(ReedSolomon::new(data, parity).expect("a legal geometry"));
             let speed = measure(&oracle, data, parity);
             println!("{}", line("reed-solomon-erasure", data, parity, &speed));
         }
     }
-    small();
-    hashes();
+    bench_small_object();
+    bench_md5();
 }
 
 /// What a 4 KiB object costs: parity of two shards of 2 KiB, and four frames.
-fn small() {
+fn bench_small_object() {
     let codec = Codec::new(geometry(2, 2));
     let block = [7u8; 4096];
     let (first, second) = block.split_at(2048);
     let (mut p, mut q) = ([0u8; 2048], [0u8; 2048]);
-    let encode = micros(|| {
-        let places: &mut [&mut [u8]] = &mut [&mut p, &mut q];
+    let encode = best_micros(|| {
+        let outputs: &mut [&mut [u8]] = &mut [&mut p, &mut q];
         codec
-            .encode(black_box(&[first, second]), places)
+            .encode(black_box(&[first, second]), outputs)
             .expect("equal halves");
     });
     let key = || {
@@ -128,7 +128,7 @@ fn small() {
             1,
         )
     };
-    let derive = micros(|| _ = black_box(key()));
+    let derive = best_micros(|| _ = black_box(key()));
     let part = key();
     let id = FrameId {
         stripe: 0,
@@ -140,29 +140,29 @@ fn small() {
     println!("key of a part            {derive:.3} us");
     for len in [512, 1024, 2048, 16 << 10, 64 << 10, 512 << 10] {
         let shard = vec![3u8; len];
-        let seal = micros(|| _ = black_box(part.seal(id, black_box(&shard))));
-        let speed = len as f64 / seal / 1e-6 / f64::from(1u32 << 30);
-        println!("frame of {len:>7} bytes   {seal:.3} us  {speed:.2} GiB/s");
+        let checksum = best_micros(|| _ = black_box(part.checksum(id, black_box(&shard))));
+        let speed = len as f64 / checksum / 1e-6 / f64::from(1u32 << 30);
+        println!("frame of {len:>7} bytes   {checksum:.3} us  {speed:.2} GiB/s");
     }
 }
 
 /// What MD5 makes of streams side by side, summed over the streams.
-fn hashes() {
+fn bench_md5() {
     println!();
     for count in [1, 2, 4, 8, 16, 32] {
         let inputs = vec![vec![5u8; 256 << 10]; count];
         let mut streams = vec![Md5::new(); count];
-        let spent = micros(|| Md5::update_together(streams.iter_mut().zip(inputs.chunks(1))));
-        let speed = (count * (256 << 10)) as f64 / spent / 1e-6 / f64::from(1u32 << 30);
+        let elapsed = best_micros(|| Md5::update_many(streams.iter_mut().zip(inputs.chunks(1))));
+        let speed = (count * (256 << 10)) as f64 / elapsed / 1e-6 / f64::from(1u32 << 30);
         println!("MD5 of {count:>2} streams       {speed:.2} GiB/s in all");
     }
     let input = vec![5u8; 256 << 10];
-    let spent = micros(|| _ = black_box(md5::Md5::digest(black_box(&input))));
-    let speed = input.len() as f64 / spent / 1e-6 / f64::from(1u32 << 30);
+    let elapsed = best_micros(|| _ = black_box(md5::Md5::digest(black_box(&input))));
+    let speed = input.len() as f64 / elapsed / 1e-6 / f64::from(1u32 << 30);
     println!("MD5, the md-5 crate      {speed:.2} GiB/s");
 }
 
-fn micros(mut work: impl FnMut()) -> f64 {
+fn best_micros(mut work: impl FnMut()) -> f64 {
     let mut best = f64::MAX;
     for _ in 0..20 {
         let start = Instant::now();

@@ -18,10 +18,10 @@ use super::x86::{broadcast, load, store};
 use crate::galois::{MUL, NIBBLES};
 
 /// Vectors of each shard in one step: a line of the cache. Those of all shards of a stripe fall into one set of it.
-const VECTORS: usize = 2;
-type Line = [[u8; 32]; VECTORS];
+const VECTORS_PER_LINE: usize = 2;
+type CacheLine = [[u8; 32]; VECTORS_PER_LINE];
 /// Twelve shards are more than such a set holds: asking so far ahead makes 8+4 a seventh faster.
-const LINES_AHEAD: usize = 8;
+const PREFETCH_LINES: usize = 8;
 
 /// `FACTORS[j][x]` is `W(x) / W(2^j)`, where `W` is the polynomial whose roots are 0..2^j: the factor of the
 /// butterflies that span `2^j`, in the block that begins at point `x`.
@@ -29,11 +29,11 @@ const FACTORS: [[u8; 16]; 3] = [factors(1), factors(2), factors(4)];
 
 const fn factors(span: usize) -> [u8; 16] {
     let mut values = [1u8; 16];
-    let mut at = 0;
-    while at < 16 * span {
-        let (point, root) = (at / span, at % span);
+    let mut i = 0;
+    while i < 16 * span {
+        let (point, root) = (i / span, i % span);
         values[point] = MUL[values[point] as usize][point ^ root];
-        at += 1;
+        i += 1;
     }
     let mut inverse = 1;
     while MUL[values[span] as usize][inverse] != 1 {
@@ -52,40 +52,42 @@ const fn factors(span: usize) -> [u8; 16] {
 #[target_feature(enable = "avx2")]
 pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
     match (data.len(), parity.len()) {
-        (2, 2) => stripe::<2, 2, 2>(data, parity),
-        (4, 2) => stripe::<4, 2, 4>(data, parity),
-        (4, 4) => stripe::<4, 4, 4>(data, parity),
-        (6, 2) => stripe::<6, 2, 2>(data, parity),
-        (8, 4) => stripe::<8, 4, 8>(data, parity),
-        (8, 8) => stripe::<8, 8, 8>(data, parity),
-        (12, 4) => stripe::<12, 4, 4>(data, parity),
-        (14, 2) => stripe::<14, 2, 2>(data, parity),
+        (2, 2) => encode_stripe::<2, 2, 2>(data, parity),
+        (4, 2) => encode_stripe::<4, 2, 4>(data, parity),
+        (4, 4) => encode_stripe::<4, 4, 4>(data, parity),
+        (6, 2) => encode_stripe::<6, 2, 2>(data, parity),
+        (8, 4) => encode_stripe::<8, 4, 8>(data, parity),
+        (8, 8) => encode_stripe::<8, 8, 8>(data, parity),
+        (12, 4) => encode_stripe::<12, 4, 4>(data, parity),
+        (14, 2) => encode_stripe::<14, 2, 2>(data, parity),
         _ => 0,
     }
 }
 
 /// For `K` data shards in groups of `G`, and `M` parity shards.
 #[target_feature(enable = "avx2")]
-fn stripe<const K: usize, const M: usize, const G: usize>(
+fn encode_stripe<const K: usize, const M: usize, const G: usize>(
     data: &[&[u8]],
     parity: &mut [&mut [u8]],
 ) -> usize {
-    let count = data[0].len() / size_of::<Line>();
-    let mut inputs: [&[Line]; K] = [&[]; K];
+    let count = data[0].len() / size_of::<CacheLine>();
+    let mut inputs: [&[CacheLine]; K] = [&[]; K];
     for (lines, shard) in inputs.iter_mut().zip(&data[..K]) {
         *lines = &shard.as_chunks().0.as_chunks().0[..count];
     }
-    let mut outputs: [&mut [Line]; M] = std::array::from_fn(|_| Default::default());
+    let mut outputs: [&mut [CacheLine]; M] = std::array::from_fn(|_| Default::default());
     for (lines, shard) in outputs.iter_mut().zip(&mut parity[..M]) {
         *lines = &mut shard.as_chunks_mut().0.as_chunks_mut().0[..count];
     }
     for line in 0..count {
-        let mut values = [[_mm256_setzero_si256(); G]; VECTORS];
+        let mut values = [[_mm256_setzero_si256(); G]; VECTORS_PER_LINE];
         for group in 0..K / G {
-            let mut terms = [[_mm256_setzero_si256(); G]; VECTORS];
+            let mut terms = [[_mm256_setzero_si256(); G]; VECTORS_PER_LINE];
             for shard in 0..G {
                 let input = inputs[group * G + shard];
-                _mm_prefetch::<_MM_HINT_T0>(input.as_ptr().wrapping_add(line + LINES_AHEAD).cast());
+                _mm_prefetch::<_MM_HINT_T0>(
+                    input.as_ptr().wrapping_add(line + PREFETCH_LINES).cast(),
+                );
                 for (terms, bytes) in terms.iter_mut().zip(&input[line]) {
                     terms[shard] = load(bytes);
                 }
@@ -110,7 +112,7 @@ fn stripe<const K: usize, const M: usize, const G: usize>(
             }
         }
     }
-    count * size_of::<Line>()
+    count * size_of::<CacheLine>()
 }
 
 /// The butterflies of the inverse transform that span `2^J`, if there are any among the `G` points from `first` on.
@@ -149,9 +151,9 @@ fn add_product(sum: __m256i, factor: u8, bytes: __m256i) -> __m256i {
         return sum;
     }
     let nibble = _mm256_set1_epi8(0x0f);
-    let [of_low, of_high] = broadcast(&NIBBLES[usize::from(factor)]);
-    let low = _mm256_shuffle_epi8(of_low, _mm256_and_si256(bytes, nibble));
+    let [low_table, high_table] = broadcast(&NIBBLES[usize::from(factor)]);
+    let low = _mm256_shuffle_epi8(low_table, _mm256_and_si256(bytes, nibble));
     let high = _mm256_and_si256(_mm256_srli_epi64::<4>(bytes), nibble);
-    let high = _mm256_shuffle_epi8(of_high, high);
+    let high = _mm256_shuffle_epi8(high_table, high);
     _mm256_xor_si256(_mm256_xor_si256(sum, low), high)
 }

@@ -6,16 +6,16 @@ mod fourier;
 mod x86;
 
 use crate::galois::double;
-use crate::matrix::Row;
+use crate::matrix::MatrixRow;
 
 /// One way to do the arithmetic. All ways give the same bytes; they differ in speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kernel(Way);
+pub struct Kernel(Backend);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Backend {
     #[cfg(target_arch = "x86_64")]
-    X86(x86::Level),
+    X86(x86::SimdLevel),
     Portable,
 }
 
@@ -23,27 +23,30 @@ impl Kernel {
     /// The fastest kernel that this CPU can run.
     pub fn best() -> Self {
         #[cfg(target_arch = "x86_64")]
-        if let Some(level) = x86::Level::detect().into_iter().flatten().next() {
-            return Self(Way::X86(level));
+        if let Some(level) = x86::SimdLevel::detect().into_iter().flatten().next() {
+            return Self(Backend::X86(level));
         }
-        Self(Way::Portable)
+        Self(Backend::Portable)
     }
 
     /// Every kernel that this CPU can run, the fastest first.
     pub fn available() -> Vec<Self> {
         #[cfg(target_arch = "x86_64")]
-        let fast = x86::Level::detect().into_iter().flatten().map(Way::X86);
+        let fast = x86::SimdLevel::detect()
+            .into_iter()
+            .flatten()
+            .map(Backend::X86);
         #[cfg(not(target_arch = "x86_64"))]
         let fast = std::iter::empty();
-        fast.chain([Way::Portable]).map(Self).collect()
+        fast.chain([Backend::Portable]).map(Self).collect()
     }
 
     /// A short name for logs and tables.
     pub fn name(self) -> &'static str {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            Way::X86(level) => level.name(),
-            Way::Portable => "portable",
+            Backend::X86(level) => level.name(),
+            Backend::Portable => "portable",
         }
     }
 
@@ -51,33 +54,33 @@ impl Kernel {
     ///
     /// There is a row for every output, at most 16 inputs, and all slices have one length: the
     /// codec has checked that, and it is asserted because the loops rely on it.
-    pub(crate) fn combine(self, rows: &[Row], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
+    pub(crate) fn combine(self, rows: &[MatrixRow], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            Way::X86(level) => level.combine(rows, inputs, outputs, 0),
-            Way::Portable => portable(rows, inputs, outputs),
+            Backend::X86(level) => level.combine(rows, inputs, outputs, 0),
+            Backend::Portable => portable(rows, inputs, outputs),
         }
     }
 
     /// The same for the rows that make a stripe's parity of its data, which some kernels know a shorter way for.
-    pub(crate) fn encode(self, rows: &[Row], data: &[&[u8]], parity: &mut [&mut [u8]]) {
+    pub(crate) fn encode(self, rows: &[MatrixRow], data: &[&[u8]], parity: &mut [&mut [u8]]) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
-            Way::X86(level) => {
-                let done = level.transform(data, parity);
+            Backend::X86(level) => {
+                let done = level.encode_fft(data, parity);
                 level.combine(rows, data, parity, done);
             }
-            Way::Portable => portable(rows, data, parity),
+            Backend::Portable => portable(rows, data, parity),
         }
     }
 }
 
 /// The length that all slices have.
-fn checked_len(rows: &[Row], inputs: &[&[u8]], outputs: &[&mut [u8]]) -> usize {
+fn checked_len(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &[&mut [u8]]) -> usize {
     let Some(len) = outputs.first().map(|first| first.len()) else {
         return 0;
     };
-    assert!(rows.len() == outputs.len() && inputs.len() <= Row::default().len());
+    assert!(rows.len() == outputs.len() && inputs.len() <= MatrixRow::default().len());
     assert!(inputs.iter().all(|input| input.len() == len));
     assert!(outputs.iter().all(|output| output.len() == len));
     len
@@ -89,7 +92,7 @@ const PORTABLE_STRIDE: usize = 512;
 /// Horner's rule over the bits of the coefficients: double the sum, add the inputs whose
 /// coefficient has the bit. Both are loops over bytes that compilers turn into the vectors of any
 /// CPU, which makes this three times as fast as looking products up byte by byte.
-fn portable(rows: &[Row], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
+fn portable(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
     checked_len(rows, inputs, outputs);
     for (row, output) in rows.iter().zip(outputs) {
         for (stride, sum) in output.chunks_mut(PORTABLE_STRIDE).enumerate() {
@@ -118,7 +121,7 @@ mod tests {
     use crate::galois::MUL;
 
     /// Bytes that look random and are the same in every run.
-    fn noise(len: usize, seed: u64) -> Vec<u8> {
+    fn random_bytes(len: usize, seed: u64) -> Vec<u8> {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut next = || {
             state ^= state << 13;
@@ -130,25 +133,25 @@ mod tests {
     }
 
     /// The sum by its definition, one byte at a time.
-    fn naive(row: &Row, inputs: &[&[u8]], at: usize) -> u8 {
+    fn naive(row: &MatrixRow, inputs: &[&[u8]], index: usize) -> u8 {
         let products = row.iter().zip(inputs);
         products.fold(0, |sum, (c, input)| {
-            sum ^ MUL[usize::from(*c)][usize::from(input[at])]
+            sum ^ MUL[usize::from(*c)][usize::from(input[index])]
         })
     }
 
     fn check(kernel: Kernel, inputs: usize, outputs: usize, len: usize, skew: usize) {
         let pool: Vec<Vec<u8>> = (0..inputs)
-            .map(|i| noise(len + 64, (i * 31 + len) as u64))
+            .map(|i| random_bytes(len + 64, (i * 31 + len) as u64))
             .collect();
         let starts: Vec<&[u8]> = pool
             .iter()
             .enumerate()
             .map(|(i, p)| &p[(skew * (i + 1)) % 64..][..len])
             .collect();
-        let mut rows = vec![Row::default(); outputs];
+        let mut rows = vec![MatrixRow::default(); outputs];
         for (r, row) in rows.iter_mut().enumerate() {
-            row.copy_from_slice(&noise(16, (r * 7 + inputs) as u64));
+            row.copy_from_slice(&random_bytes(16, (r * 7 + inputs) as u64));
             row[r % inputs] = u8::try_from(r % 2).unwrap();
         }
         // A margin on both sides shows a store outside the slice.
@@ -163,12 +166,12 @@ mod tests {
         }
         for (i, (row, sink)) in rows.iter().zip(&sinks).enumerate() {
             let start = (skew * (i + 3)) % 64;
-            for (at, byte) in sink[start..][..len].iter().enumerate() {
-                let want = naive(row, &starts, at);
+            for (index, byte) in sink[start..][..len].iter().enumerate() {
+                let expected = naive(row, &starts, index);
                 assert_eq!(
                     *byte,
-                    want,
-                    "{} {inputs}->{outputs} {len} at {at}",
+                    expected,
+                    "{} {inputs}->{outputs} {len} at {index}",
                     kernel.name()
                 );
             }
@@ -186,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn every_kernel_agrees_with_the_definition_at_odd_lengths_and_alignments() {
+    fn kernels_match_naive_at_odd_lengths_and_alignments() {
         let lens = [
             0, 1, 2, 15, 16, 31, 32, 33, 63, 64, 65, 95, 127, 128, 129, 255, 256, 257, 1000, 4097,
         ];
         for kernel in Kernel::available() {
-            for (at, len) in lens.into_iter().enumerate() {
+            for (index, len) in lens.into_iter().enumerate() {
                 for (inputs, outputs) in [(1, 1), (2, 2), (4, 2), (3, 3), (5, 4), (7, 5), (16, 9)] {
-                    check(kernel, inputs, outputs, len, (at * 5) % 64);
+                    check(kernel, inputs, outputs, len, (index * 5) % 64);
                 }
             }
         }
@@ -224,7 +227,7 @@ mod tests {
         let all: Vec<u8> = (0..=u8::MAX).collect();
         for kernel in Kernel::available() {
             for coefficient in 0..=u8::MAX {
-                let mut row = Row::default();
+                let mut row = MatrixRow::default();
                 row[0] = coefficient;
                 let mut out = vec![0u8; 256];
                 kernel.combine(&[row], &[&all], &mut [&mut out]);
@@ -235,7 +238,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "input.len() == len")]
-    fn unequal_slices_never_reach_a_loop() {
-        Kernel::best().combine(&[Row::default()], &[&[0; 9]], &mut [&mut [0; 10]]);
+    fn panics_on_unequal_slice_lengths() {
+        Kernel::best().combine(&[MatrixRow::default()], &[&[0; 9]], &mut [&mut [0; 10]]);
     }
 }

@@ -25,7 +25,7 @@ use std::arch::x86_64::{
 use types::Geometry;
 
 use crate::galois::{AFFINE, NIBBLES, multiply};
-use crate::matrix::Row;
+use crate::matrix::MatrixRow;
 
 const INPUTS_MAX: usize = Geometry::DRIVES_MAX;
 
@@ -42,7 +42,7 @@ const XOR_OF_THREE: i32 = 0x96;
 
 /// A set of instructions that this CPU was found to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Level(Isa);
+pub(super) struct SimdLevel(Isa);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Isa {
@@ -53,9 +53,9 @@ enum Isa {
 }
 
 /// A pass over bytes `.1 .. .2` of all slices, compiled for some instructions.
-type Pass = unsafe fn(&[Row], &[&[u8]], &mut [&mut [u8]], (usize, usize));
+type Pass = unsafe fn(&[MatrixRow], &[&[u8]], &mut [&mut [u8]], (usize, usize));
 
-impl Level {
+impl SimdLevel {
     /// What this CPU can do, the fastest first.
     pub(super) fn detect() -> [Option<Self>; 4] {
         let avx2 = is_x86_feature_detected!("avx2");
@@ -79,7 +79,7 @@ impl Level {
     }
 
     /// Computes the beginning of a stripe's parity, if there is a faster way than the matrix, and says how many bytes.
-    pub(super) fn transform(self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
+    pub(super) fn encode_fft(self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
         match self.0 {
             // SAFETY: this level was detected, so the CPU has AVX2.
             Isa::Avx512 | Isa::Avx2 => unsafe { super::fourier::encode(data, parity) },
@@ -90,7 +90,7 @@ impl Level {
     /// As [`super::Kernel::combine`], from byte `start` on.
     pub(super) fn combine(
         self,
-        rows: &[Row],
+        rows: &[MatrixRow],
         inputs: &[&[u8]],
         outputs: &mut [&mut [u8]],
         mut start: usize,
@@ -145,7 +145,7 @@ impl Level {
 /// every slice.
 #[target_feature(enable = "avx512f,avx512bw,gfni")]
 unsafe fn gfni512<const R: usize, const U: usize>(
-    rows: &[Row],
+    rows: &[MatrixRow],
     inputs: &[&[u8]],
     outputs: &mut [&mut [u8]],
     window: (usize, usize),
@@ -200,13 +200,13 @@ unsafe fn step512<const R: usize, const U: usize>(
         // SAFETY: the caller has `64 * U` bytes after `at` in every input.
         let [first, second] = unsafe { [load512::<U>(pair[0], at), load512::<U>(pair[1], at)] };
         for r in 0..R {
-            let of_first = _mm512_set1_epi64(matrices[0][r].cast_signed());
-            let of_second = _mm512_set1_epi64(matrices[1][r].cast_signed());
+            let first_matrix = _mm512_set1_epi64(matrices[0][r].cast_signed());
+            let second_matrix = _mm512_set1_epi64(matrices[1][r].cast_signed());
             for u in 0..U {
                 sums[r][u] = _mm512_ternarylogic_epi64::<XOR_OF_THREE>(
                     sums[r][u],
-                    _mm512_gf2p8affine_epi64_epi8::<0>(first[u], of_first),
-                    _mm512_gf2p8affine_epi64_epi8::<0>(second[u], of_second),
+                    _mm512_gf2p8affine_epi64_epi8::<0>(first[u], first_matrix),
+                    _mm512_gf2p8affine_epi64_epi8::<0>(second[u], second_matrix),
                 );
             }
         }
@@ -257,7 +257,7 @@ unsafe fn load512<const U: usize>(input: &[u8], at: usize) -> [__m512i; U] {
 }
 
 /// The bit matrices of the first `R` rows, those of one input side by side.
-fn affine_matrices<const R: usize>(rows: &[Row]) -> [[u64; R]; INPUTS_MAX] {
+fn affine_matrices<const R: usize>(rows: &[MatrixRow]) -> [[u64; R]; INPUTS_MAX] {
     let mut matrices = [[0; R]; INPUTS_MAX];
     for (r, row) in rows.iter().enumerate().take(R) {
         for (matrices, coefficient) in matrices.iter_mut().zip(row) {
@@ -273,7 +273,7 @@ fn affine_matrices<const R: usize>(rows: &[Row]) -> [[u64; R]; INPUTS_MAX] {
 /// The CPU has AVX2 and GFNI; there are `R` rows and outputs; `window` lies within every slice.
 #[target_feature(enable = "avx2,gfni")]
 unsafe fn gfni256<const R: usize, const U: usize>(
-    rows: &[Row],
+    rows: &[MatrixRow],
     inputs: &[&[u8]],
     outputs: &mut [&mut [u8]],
     window: (usize, usize),
@@ -329,11 +329,11 @@ unsafe fn step256<const R: usize, const U: usize>(
 }
 
 /// Products of one coefficient with 0..16, and with the multiples of 16.
-type Shuffles = [[u8; 16]; 2];
+type ShuffleTables = [[u8; 16]; 2];
 
 /// The shuffles of the first `R` rows, those of one input side by side.
 #[inline]
-fn shuffles<const R: usize>(rows: &[Row], inputs: usize) -> [[Shuffles; R]; INPUTS_MAX] {
+fn shuffles<const R: usize>(rows: &[MatrixRow], inputs: usize) -> [[ShuffleTables; R]; INPUTS_MAX] {
     let mut shuffles = [[[[0; 16]; 2]; R]; INPUTS_MAX];
     for (r, row) in rows.iter().enumerate().take(R) {
         for (shuffles, coefficient) in shuffles.iter_mut().zip(row).take(inputs) {
@@ -349,7 +349,7 @@ fn shuffles<const R: usize>(rows: &[Row], inputs: usize) -> [[Shuffles; R]; INPU
 /// The CPU has AVX2 and AVX-512 F and BW; there are `R` rows and outputs; `window` lies within every slice.
 #[target_feature(enable = "avx2,avx512f,avx512bw")]
 unsafe fn avx512<const R: usize, const U: usize>(
-    rows: &[Row],
+    rows: &[MatrixRow],
     inputs: &[&[u8]],
     outputs: &mut [&mut [u8]],
     window: (usize, usize),
@@ -368,12 +368,12 @@ unsafe fn avx512<const R: usize, const U: usize>(
                 low[u] = _mm512_and_si512(low[u], nibble);
             }
             for r in 0..R {
-                let [of_low, of_high] = load_shuffles(&shuffles[r]);
+                let [low_table, high_table] = load_shuffles(&shuffles[r]);
                 for u in 0..U {
                     sums[r][u] = _mm512_ternarylogic_epi64::<XOR_OF_THREE>(
                         sums[r][u],
-                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(of_low), low[u]),
-                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(of_high), high[u]),
+                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(low_table), low[u]),
+                        _mm512_shuffle_epi8(_mm512_broadcast_i32x4(high_table), high[u]),
                     );
                 }
             }
@@ -394,7 +394,7 @@ unsafe fn avx512<const R: usize, const U: usize>(
 /// The CPU has AVX2; there are `R` rows and outputs; `window` lies within every slice.
 #[target_feature(enable = "avx2")]
 unsafe fn avx2<const R: usize, const U: usize>(
-    rows: &[Row],
+    rows: &[MatrixRow],
     inputs: &[&[u8]],
     outputs: &mut [&mut [u8]],
     window: (usize, usize),
@@ -425,7 +425,7 @@ unsafe fn avx2<const R: usize, const U: usize>(
 #[inline]
 #[target_feature(enable = "avx2")]
 unsafe fn step_shuffle<const R: usize, const U: usize>(
-    shuffles: &[[Shuffles; R]; INPUTS_MAX],
+    shuffles: &[[ShuffleTables; R]; INPUTS_MAX],
     inputs: &[&[u8]],
     outputs: &mut [&mut [u8]],
     at: usize,
@@ -442,11 +442,11 @@ unsafe fn step_shuffle<const R: usize, const U: usize>(
             high[u] = _mm256_and_si256(_mm256_srli_epi64::<4>(bytes), nibble);
         }
         for r in 0..R {
-            let [of_low, of_high] = broadcast(&shuffles[r]);
+            let [low_table, high_table] = broadcast(&shuffles[r]);
             for u in 0..U {
                 let products = _mm256_xor_si256(
-                    _mm256_shuffle_epi8(of_low, low[u]),
-                    _mm256_shuffle_epi8(of_high, high[u]),
+                    _mm256_shuffle_epi8(low_table, low[u]),
+                    _mm256_shuffle_epi8(high_table, high[u]),
                 );
                 sums[r][u] = _mm256_xor_si256(sums[r][u], products);
             }
@@ -457,7 +457,7 @@ unsafe fn step_shuffle<const R: usize, const U: usize>(
 }
 
 #[inline]
-fn load_shuffles([low, high]: &Shuffles) -> [__m128i; 2] {
+fn load_shuffles([low, high]: &ShuffleTables) -> [__m128i; 2] {
     // SAFETY: both arrays have the 16 bytes that are loaded.
     unsafe {
         [
@@ -469,7 +469,7 @@ fn load_shuffles([low, high]: &Shuffles) -> [__m128i; 2] {
 
 #[inline]
 #[target_feature(enable = "avx2")]
-pub(super) fn broadcast(shuffles: &Shuffles) -> [__m256i; 2] {
+pub(super) fn broadcast(shuffles: &ShuffleTables) -> [__m256i; 2] {
     let [low, high] = load_shuffles(shuffles);
     [
         _mm256_broadcastsi128_si256(low),
@@ -509,7 +509,13 @@ unsafe fn store256<const R: usize, const U: usize>(
 }
 
 /// The same sums for the few bytes of a shard shorter than a vector.
-fn bytewise(rows: &[Row], inputs: &[&[u8]], outputs: &mut [&mut [u8]], start: usize, end: usize) {
+fn bytewise(
+    rows: &[MatrixRow],
+    inputs: &[&[u8]],
+    outputs: &mut [&mut [u8]],
+    start: usize,
+    end: usize,
+) {
     for (row, output) in rows.iter().zip(outputs) {
         for at in start..end {
             output[at] = row.iter().zip(inputs).fold(0, |sum, (coefficient, input)| {

@@ -19,7 +19,7 @@ const INITIAL: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 pub struct Md5 {
     state: [u32; 4],
     /// Bytes that do not fill a block yet; `total_len % 64` of them count.
-    rest: [u8; BLOCK_LEN],
+    buffer: [u8; BLOCK_LEN],
     total_len: u64,
 }
 
@@ -49,14 +49,14 @@ impl Md5 {
     pub fn new() -> Self {
         Self {
             state: INITIAL,
-            rest: [0; BLOCK_LEN],
+            buffer: [0; BLOCK_LEN],
             total_len: 0,
         }
     }
 
     /// Appends `bytes`.
     pub fn update(&mut self, bytes: &[u8]) {
-        let blocks = self.take_edges(bytes);
+        let blocks = self.buffer_partial_blocks(bytes);
         if !blocks.is_empty() {
             let lane = Lane {
                 state: &mut self.state,
@@ -69,7 +69,7 @@ impl Md5 {
     /// Appends to each stream its own pieces, as [`Md5::update`] would one after the other, but
     /// side by side on the CPU's vectors. Gains most when all get about as many bytes, however these
     /// are cut, and there are as many streams as [`Md5::lanes`].
-    pub fn update_together<'a, P: AsRef<[u8]> + 'a>(
+    pub fn update_many<'a, P: AsRef<[u8]> + 'a>(
         streams: impl IntoIterator<Item = (&'a mut Self, &'a [P])>,
     ) {
         append(Kernel::best(), streams);
@@ -86,7 +86,7 @@ impl Md5 {
         let bits = self.total_len.wrapping_mul(8);
         let mut padding = [0u8; 2 * BLOCK_LEN];
         padding[0] = 0x80;
-        let zeros_end = (BLOCK_LEN + 56 - 1 - self.rest_len()) % BLOCK_LEN + 1;
+        let zeros_end = (BLOCK_LEN + 56 - 1 - self.buffered_len()) % BLOCK_LEN + 1;
         padding[zeros_end..zeros_end + 8].copy_from_slice(&bits.to_le_bytes());
         self.update(&padding[..zeros_end + 8]);
         let mut hash = [0u8; 16];
@@ -96,26 +96,26 @@ impl Md5 {
         hash
     }
 
-    fn rest_len(&self) -> usize {
+    fn buffered_len(&self) -> usize {
         usize::try_from(self.total_len % 64).expect("below 64")
     }
 
     /// Takes up what fits into the block that was begun, and keeps what follows the last whole
     /// block. The blocks between are left for the caller: they come next.
-    fn take_edges<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [[u8; BLOCK_LEN]] {
-        let begun = self.rest_len();
+    fn buffer_partial_blocks<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [[u8; BLOCK_LEN]] {
+        let buffered = self.buffered_len();
         self.total_len = self.total_len.wrapping_add(bytes.len() as u64);
-        if begun > 0 {
-            let (head, tail) = bytes.split_at(bytes.len().min(BLOCK_LEN - begun));
-            self.rest[begun..begun + head.len()].copy_from_slice(head);
-            if begun + head.len() < BLOCK_LEN {
+        if buffered > 0 {
+            let (head, tail) = bytes.split_at(bytes.len().min(BLOCK_LEN - buffered));
+            self.buffer[buffered..buffered + head.len()].copy_from_slice(head);
+            if buffered + head.len() < BLOCK_LEN {
                 return &[];
             }
-            self.state = compress(self.state, &words(&self.rest));
+            self.state = compress(self.state, &words(&self.buffer));
             bytes = tail;
         }
         let (blocks, rest) = bytes.as_chunks::<BLOCK_LEN>();
-        self.rest[..rest.len()].copy_from_slice(rest);
+        self.buffer[..rest.len()].copy_from_slice(rest);
         blocks
     }
 }
@@ -124,14 +124,14 @@ impl Md5 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kernel {
     #[cfg(target_arch = "x86_64")]
-    X86(x86::Level),
+    X86(x86::SimdLevel),
     Portable,
 }
 
 impl Kernel {
     fn best() -> Self {
         #[cfg(target_arch = "x86_64")]
-        if let Some(level) = x86::Level::detect().into_iter().flatten().next() {
+        if let Some(level) = x86::SimdLevel::detect().into_iter().flatten().next() {
             return Self::X86(level);
         }
         Self::Portable
@@ -168,7 +168,7 @@ fn append<'a, P: AsRef<[u8]> + 'a>(
             while blocks.is_empty()
                 && let Some(piece) = pieces.next()
             {
-                *blocks = md5.take_edges(piece.as_ref());
+                *blocks = md5.buffer_partial_blocks(piece.as_ref());
             }
             !blocks.is_empty()
         });
@@ -197,13 +197,16 @@ mod tests {
 
     fn kernels() -> Vec<Kernel> {
         #[cfg(target_arch = "x86_64")]
-        let fast = x86::Level::detect().into_iter().flatten().map(Kernel::X86);
+        let fast = x86::SimdLevel::detect()
+            .into_iter()
+            .flatten()
+            .map(Kernel::X86);
         #[cfg(not(target_arch = "x86_64"))]
         let fast = std::iter::empty();
         fast.chain([Kernel::Portable]).collect()
     }
 
-    fn noise(len: usize, seed: u64) -> Vec<u8> {
+    fn random_bytes(len: usize, seed: u64) -> Vec<u8> {
         let mut state = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut next = || {
             state ^= state << 13;
@@ -225,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_test_suite_of_rfc_1321_passes() {
+    fn matches_rfc_1321_test_vectors() {
         let table = [
             ("", 0xd41d_8cd9_8f00_b204_e980_0998_ecf8_427e),
             ("a", 0x0cc1_75b9_c0f1_b6a8_31c3_99e2_6977_2661),
@@ -236,24 +239,25 @@ mod tests {
                 0xc3fc_d3d7_6192_e400_7dfb_496c_ca67_e13b_u128,
             ),
         ];
-        for (text, want) in table {
-            assert_eq!(hash(text.as_bytes()), want.to_be_bytes(), "{text}");
+        for (text, expected) in table {
+            assert_eq!(hash(text.as_bytes()), expected.to_be_bytes(), "{text}");
         }
     }
 
     #[test]
-    fn every_length_near_a_block_agrees_with_the_oracle() {
+    fn matches_reference_around_block_boundaries() {
         for len in 0..260 {
-            let bytes = noise(len, 3);
+            let bytes = random_bytes(len, 3);
             assert_eq!(hash(&bytes), oracle(&bytes), "{len}");
         }
     }
 
     #[test]
-    fn every_number_of_lanes_agrees_with_the_oracle_on_every_kernel() {
+    fn matches_reference_for_all_lane_counts_and_kernels() {
         for kernel in kernels() {
             for count in 0..=35u64 {
-                let inputs: Vec<Vec<u8>> = (0..count).map(|seed| noise(64 * 7, seed)).collect();
+                let inputs: Vec<Vec<u8>> =
+                    (0..count).map(|seed| random_bytes(64 * 7, seed)).collect();
                 let mut streams: Vec<Md5> = inputs.iter().map(|_| Md5::new()).collect();
                 append(kernel, streams.iter_mut().zip(inputs.chunks(1)));
                 for (stream, input) in streams.into_iter().zip(&inputs) {
@@ -265,7 +269,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn streams_fed_together_in_uneven_pieces_agree_with_the_oracle(
+        fn matches_reference_for_unevenly_split_input(
             inputs in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..900), 1..24),
             cut in 1usize..400,
         ) {

@@ -7,7 +7,7 @@ use std::convert::identity as ahead;
 use std::hint::black_box;
 
 #[cfg(target_arch = "x86_64")]
-use super::x86::ahead;
+use super::x86::precompute;
 
 /// A 32-bit word of one stream, or of several streams side by side.
 pub(super) trait Word: Copy {
@@ -41,20 +41,20 @@ impl Word for u32 {
     }
 
     fn f(self, y: Self, z: Self, sum: Self) -> Self {
-        ahead(sum).add(z ^ (self & (y ^ z)))
+        precompute(sum).add(z ^ (self & (y ^ z)))
     }
 
     fn g(self, y: Self, z: Self, sum: Self) -> Self {
         // A sum of bits that never meet: its parts need not wait for each other.
-        ahead(sum.add(y & !z)).add(self & z)
+        precompute(sum.add(y & !z)).add(self & z)
     }
 
     fn h(self, y: Self, z: Self, sum: Self) -> Self {
-        ahead(sum).add(self ^ ahead(y ^ z))
+        precompute(sum).add(self ^ precompute(y ^ z))
     }
 
     fn i(self, y: Self, z: Self, sum: Self) -> Self {
-        ahead(sum).add(y ^ (self | !z))
+        precompute(sum).add(y ^ (self | !z))
     }
 }
 

@@ -23,25 +23,25 @@ use super::rounds::{Word, compress};
 
 /// A set of instructions that this CPU was found to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Level(Isa);
+pub(super) struct SimdLevel(Isa);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Isa {
     /// With vectors of 256 bits whose instructions take one cycle: a step takes four, fewer than on integers.
-    Avx512Short,
+    Avx512Vl,
     Avx512,
     Avx2,
 }
 
-impl Level {
+impl SimdLevel {
     /// What this CPU can do, the fastest first.
     pub(super) fn detect() -> [Option<Self>; 3] {
         let avx512 = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
         // Only AMD has SSE4a. From Zen 5 on, its vector instructions take two cycles.
-        let short = !is_x86_feature_detected!("sse4a");
+        let single_cycle = !is_x86_feature_detected!("sse4a");
         let avx2 = is_x86_feature_detected!("avx2");
         [
-            (avx512 && short).then_some(Self(Isa::Avx512Short)),
+            (avx512 && single_cycle).then_some(Self(Isa::Avx512Vl)),
             avx512.then_some(Self(Isa::Avx512)),
             avx2.then_some(Self(Isa::Avx2)),
         ]
@@ -50,7 +50,7 @@ impl Level {
     /// How many streams one call of [`Level::advance`] takes.
     pub(super) fn lanes_max(self) -> usize {
         match self.0 {
-            Isa::Avx512Short | Isa::Avx512 => 16,
+            Isa::Avx512Vl | Isa::Avx512 => 16,
             Isa::Avx2 => 8,
         }
     }
@@ -60,12 +60,12 @@ impl Level {
     pub(super) fn advance(self, lanes: &mut [Lane<'_>], count: usize) {
         match (self.0, lanes) {
             // SAFETY: AVX-512 F and VL were detected.
-            (Isa::Avx512Short, lanes) if lanes.len() <= 8 => unsafe { eight_short(lanes, count) },
+            (Isa::Avx512Vl, lanes) if lanes.len() <= 8 => unsafe { advance_x8_vl(lanes, count) },
             (_, [lane]) => lane.advance(count),
             // SAFETY: AVX-512 F and VL were detected.
-            (Isa::Avx512Short | Isa::Avx512, lanes) => unsafe { sixteen(lanes, count) },
+            (Isa::Avx512Vl | Isa::Avx512, lanes) => unsafe { advance_x16(lanes, count) },
             // SAFETY: AVX2 was detected.
-            (Isa::Avx2, lanes) => unsafe { eight(lanes, count) },
+            (Isa::Avx2, lanes) => unsafe { advance_x8(lanes, count) },
         }
     }
 }
@@ -73,7 +73,7 @@ impl Level {
 /// The same word, computed while the step before is under way. The compiler cannot see through this: else it moves some of
 /// the terms behind the one that each step waits for, which makes the chain a third longer.
 #[inline(always)]
-pub(super) fn ahead(mut word: u32) -> u32 {
+pub(super) fn precompute(mut word: u32) -> u32 {
     // SAFETY: it has no instruction.
     unsafe { asm!("/* {:e} */", inout(reg) word, options(pure, nomem, nostack, preserves_flags)) };
     word
@@ -137,10 +137,10 @@ macro_rules! word {
 
 /// One word of sixteen streams. Made only in [`sixteen`].
 #[derive(Clone, Copy)]
-struct Sixteen(__m512i);
+struct U32x16(__m512i);
 
 word!(
-    Sixteen,
+    U32x16,
     _mm512_add_epi32,
     _mm512_set1_epi32,
     _mm512_rol_epi32,
@@ -148,7 +148,7 @@ word!(
 );
 
 #[target_feature(enable = "avx512f")]
-fn sixteen(lanes: &mut [Lane<'_>], count: usize) {
+fn advance_x16(lanes: &mut [Lane<'_>], count: usize) {
     let mut inputs: [&[[u8; 64]]; 16] = [&[]; 16];
     let mut columns = [[0u32; 16]; 4];
     for (i, input) in inputs.iter_mut().enumerate() {
@@ -162,7 +162,7 @@ fn sixteen(lanes: &mut [Lane<'_>], count: usize) {
         }
     }
     // SAFETY: each column has the 64 bytes that are loaded.
-    let mut state = columns.map(|c| Sixteen(unsafe { _mm512_loadu_si512(c.as_ptr().cast()) }));
+    let mut state = columns.map(|c| U32x16(unsafe { _mm512_loadu_si512(c.as_ptr().cast()) }));
     for block in 0..count {
         let mut rows = [state[0].0; 16];
         for (row, input) in rows.iter_mut().zip(inputs) {
@@ -183,7 +183,7 @@ fn sixteen(lanes: &mut [Lane<'_>], count: usize) {
 /// Row `i` of the result holds word `i` of every given row.
 #[inline]
 #[target_feature(enable = "avx512f")]
-fn transpose16(mut rows: [__m512i; 16]) -> [Sixteen; 16] {
+fn transpose16(mut rows: [__m512i; 16]) -> [U32x16; 16] {
     let mut pairs = rows;
     for i in [0, 2, 4, 6, 8, 10, 12, 14] {
         pairs[i] = _mm512_unpacklo_epi32(rows[i], rows[i + 1]);
@@ -196,26 +196,26 @@ fn transpose16(mut rows: [__m512i; 16]) -> [Sixteen; 16] {
         rows[i + 3] = _mm512_unpackhi_epi64(pairs[i + 1], pairs[i + 3]);
     }
     // Quarter `q` of `rows[4 * i + j]` holds word `4 * q + j` of the rows from `4 * i`.
-    let mut words = [Sixteen(rows[0]); 16];
+    let mut words = [U32x16(rows[0]); 16];
     for j in 0..4 {
         let even_front = _mm512_shuffle_i32x4::<0x88>(rows[j], rows[4 + j]);
         let odd_front = _mm512_shuffle_i32x4::<0xdd>(rows[j], rows[4 + j]);
         let even_back = _mm512_shuffle_i32x4::<0x88>(rows[8 + j], rows[12 + j]);
         let odd_back = _mm512_shuffle_i32x4::<0xdd>(rows[8 + j], rows[12 + j]);
-        words[j] = Sixteen(_mm512_shuffle_i32x4::<0x88>(even_front, even_back));
-        words[4 + j] = Sixteen(_mm512_shuffle_i32x4::<0x88>(odd_front, odd_back));
-        words[8 + j] = Sixteen(_mm512_shuffle_i32x4::<0xdd>(even_front, even_back));
-        words[12 + j] = Sixteen(_mm512_shuffle_i32x4::<0xdd>(odd_front, odd_back));
+        words[j] = U32x16(_mm512_shuffle_i32x4::<0x88>(even_front, even_back));
+        words[4 + j] = U32x16(_mm512_shuffle_i32x4::<0x88>(odd_front, odd_back));
+        words[8 + j] = U32x16(_mm512_shuffle_i32x4::<0xdd>(even_front, even_back));
+        words[12 + j] = U32x16(_mm512_shuffle_i32x4::<0xdd>(odd_front, odd_back));
     }
     words
 }
 
 /// One word of eight streams.
 #[derive(Clone, Copy)]
-struct Eight(__m256i);
+struct U32x8(__m256i);
 
 // SAFETY of all methods: an `Eight` is made only in `eight`, whose caller has AVX2.
-impl Word for Eight {
+impl Word for U32x8 {
     #[inline(always)]
     fn add(self, other: Self) -> Self {
         // SAFETY: see above.
@@ -244,7 +244,7 @@ impl Word for Eight {
         // SAFETY: see above.
         unsafe {
             let chosen = _mm256_and_si256(self.0, _mm256_xor_si256(y.0, z.0));
-            sum.ahead().add(Self(_mm256_xor_si256(z.0, chosen)))
+            sum.precompute().add(Self(_mm256_xor_si256(z.0, chosen)))
         }
     }
 
@@ -253,7 +253,7 @@ impl Word for Eight {
         // SAFETY: see above.
         unsafe {
             let sum = sum.add(Self(_mm256_andnot_si256(z.0, y.0)));
-            sum.ahead().add(Self(_mm256_and_si256(self.0, z.0)))
+            sum.precompute().add(Self(_mm256_and_si256(self.0, z.0)))
         }
     }
 
@@ -261,8 +261,9 @@ impl Word for Eight {
     fn h(self, y: Self, z: Self, sum: Self) -> Self {
         // SAFETY: see above.
         unsafe {
-            let older = Self(_mm256_xor_si256(y.0, z.0)).ahead();
-            sum.ahead().add(Self(_mm256_xor_si256(self.0, older.0)))
+            let older = Self(_mm256_xor_si256(y.0, z.0)).precompute();
+            sum.precompute()
+                .add(Self(_mm256_xor_si256(self.0, older.0)))
         }
     }
 
@@ -272,16 +273,16 @@ impl Word for Eight {
         unsafe {
             let not_z = _mm256_xor_si256(z.0, _mm256_set1_epi32(-1));
             let mixed = _mm256_xor_si256(y.0, _mm256_or_si256(self.0, not_z));
-            sum.ahead().add(Self(mixed))
+            sum.precompute().add(Self(mixed))
         }
     }
 }
 
-impl Eight {
+impl U32x8 {
     /// As [`ahead`].
     #[inline]
     #[target_feature(enable = "avx2")]
-    fn ahead(mut self) -> Self {
+    fn precompute(mut self) -> Self {
         // SAFETY: it has no instruction.
         unsafe {
             asm!("/* {} */", inout(ymm_reg) self.0, options(pure, nomem, nostack, preserves_flags))
@@ -292,10 +293,10 @@ impl Eight {
 
 /// The same with the instructions of AVX-512. Made only in [`eight_short`].
 #[derive(Clone, Copy)]
-struct EightShort(__m256i);
+struct U32x8Vl(__m256i);
 
 word!(
-    EightShort,
+    U32x8Vl,
     _mm256_add_epi32,
     _mm256_set1_epi32,
     _mm256_rol_epi32,
@@ -303,22 +304,22 @@ word!(
 );
 
 #[target_feature(enable = "avx512f,avx512vl")]
-fn eight_short(lanes: &mut [Lane<'_>], count: usize) {
-    eight_by(lanes, count, |state, words| {
-        compress(state.map(EightShort), &words.map(EightShort)).map(|word| word.0)
+fn advance_x8_vl(lanes: &mut [Lane<'_>], count: usize) {
+    advance_x8_with(lanes, count, |state, words| {
+        compress(state.map(U32x8Vl), &words.map(U32x8Vl)).map(|word| word.0)
     });
 }
 
 #[target_feature(enable = "avx2")]
-fn eight(lanes: &mut [Lane<'_>], count: usize) {
-    eight_by(lanes, count, |state, words| {
-        compress(state.map(Eight), &words.map(Eight)).map(|word| word.0)
+fn advance_x8(lanes: &mut [Lane<'_>], count: usize) {
+    advance_x8_with(lanes, count, |state, words| {
+        compress(state.map(U32x8), &words.map(U32x8)).map(|word| word.0)
     });
 }
 
 #[inline]
 #[target_feature(enable = "avx2")]
-fn eight_by(
+fn advance_x8_with(
     lanes: &mut [Lane<'_>],
     count: usize,
     compress: impl Fn([__m256i; 4], &[__m256i; 16]) -> [__m256i; 4],

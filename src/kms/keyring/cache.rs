@@ -15,60 +15,60 @@ use crate::Error;
 pub(super) const ENTRIES_MAX: usize = 10_000;
 
 pub(super) struct Cache<K, V> {
-    life: Duration,
+    ttl: Duration,
     entries: RwLock<HashMap<K, Arc<Entry<V>>>>,
 }
 
 struct Entry<V> {
-    since: Instant,
-    answer: OnceCell<Result<V, Error>>,
+    created: Instant,
+    result: OnceCell<Result<V, Error>>,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
-    pub(super) fn new(life: Duration) -> Self {
+    pub(super) fn new(ttl: Duration) -> Self {
         let entries = RwLock::default();
-        Self { life, entries }
+        Self { ttl, entries }
     }
 
     /// What is kept, or else what `ask` answers. All who come meanwhile share that answer; a failure is not kept.
-    pub(super) async fn get(
+    pub(super) async fn get_or_load(
         &self,
         key: &K,
-        ask: impl Future<Output = Result<V, Error>>,
+        load: impl Future<Output = Result<V, Error>>,
     ) -> Result<V, Error> {
-        if let Some(answer) = self.kept(key) {
-            return answer;
+        if let Some(result) = self.cached(key) {
+            return result;
         }
         let entry = self.entry(key);
-        let once = || async {
-            let answer = ask.await;
-            if answer.is_err() {
-                self.forget(key);
+        let init = || async {
+            let result = load.await;
+            if result.is_err() {
+                self.remove(key);
             }
-            answer
+            result
         };
         // Boxed, lest every request carry the room for what few of them do.
-        Box::pin(async { entry.answer.get_or_init(once).await.clone() }).await
+        Box::pin(async { entry.result.get_or_init(init).await.clone() }).await
     }
 
     /// Says whether there was something to forget.
-    pub(super) fn forget(&self, key: &K) -> bool {
+    pub(super) fn remove(&self, key: &K) -> bool {
         self.entries.write().remove(key).is_some()
     }
 
     /// Drops what is too old.
-    pub(super) fn sweep(&self) {
+    pub(super) fn evict_expired(&self) {
         self.entries.write().retain(|_, entry| self.is_fresh(entry));
     }
 
     fn is_fresh(&self, entry: &Entry<V>) -> bool {
-        entry.since.elapsed() < self.life
+        entry.created.elapsed() < self.ttl
     }
 
-    fn kept(&self, key: &K) -> Option<Result<V, Error>> {
+    fn cached(&self, key: &K) -> Option<Result<V, Error>> {
         let entries = self.entries.read();
         let entry = entries.get(key).filter(|entry| self.is_fresh(entry))?;
-        entry.answer.get().cloned()
+        entry.result.get().cloned()
     }
 
     fn entry(&self, key: &K) -> Arc<Entry<V>> {
@@ -82,8 +82,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
             entries.retain(|_, _| numbers.next() != Some(0));
         }
         let entry = Arc::new(Entry {
-            since: Instant::now(),
-            answer: OnceCell::new(),
+            created: Instant::now(),
+            result: OnceCell::new(),
         });
         entries.insert(key.clone(), Arc::clone(&entry));
         entry

@@ -7,9 +7,9 @@ mod secrets;
 use auth::{PayloadHash, Signer};
 use serde_json::Value;
 
-use super::Name;
+use super::KeyName;
 use super::message::{Request, Response};
-use super::session::{Session, now};
+use super::session::{TokenCache, now};
 use super::transport::Transport;
 use super::wrap::sha256;
 use crate::Error;
@@ -29,7 +29,7 @@ pub struct AwsConfig {
 struct Aws {
     transport: Transport,
     config: AwsConfig,
-    session: Session<AwsCredentials>,
+    session: TokenCache<AwsCredentials>,
     /// The service's name in signatures.
     service: &'static str,
     /// Its name in `X-Amz-Target`.
@@ -38,19 +38,19 @@ struct Aws {
 
 impl Aws {
     /// Runs an action on one master key.
-    async fn call(&self, action: &str, name: Name<'_>, body: Value) -> Result<Response, Error> {
+    async fn call(&self, action: &str, name: KeyName<'_>, body: Value) -> Result<Response, Error> {
         let response = self.send(action, body).await?;
         match exception(&response) {
-            "NotFound" | "ResourceNotFound" | "Disabled" | "InvalidArn" => Err(name.missing()),
+            "NotFound" | "ResourceNotFound" | "Disabled" | "InvalidArn" => Err(name.not_found()),
             // Pending deletion or import. The same exception tells of a key store that is disconnected.
             "KMSInvalidState" if response.message().to_lowercase().contains("pending") => {
-                Err(name.missing())
+                Err(name.not_found())
             }
             // The secret is scheduled for deletion.
-            "InvalidRequest" if action == "GetSecretValue" => Err(name.missing()),
-            "AlreadyExists" | "ResourceExists" => Err(name.taken()),
-            "InvalidCiphertext" | "IncorrectKey" | "InvalidKeyUsage" => Err(name.wrong()),
-            _ => response.ok(),
+            "InvalidRequest" if action == "GetSecretValue" => Err(name.not_found()),
+            "AlreadyExists" | "ResourceExists" => Err(name.already_exists()),
+            "InvalidCiphertext" | "IncorrectKey" | "InvalidKeyUsage" => Err(name.wrong_key()),
+            _ => response.check_status(),
         }
     }
 
@@ -77,7 +77,7 @@ impl Aws {
             .await?;
         match exception(&response) {
             "ExpiredToken" | "UnrecognizedClient" | "InvalidSignature" => {
-                self.session.forget(&credentials).await;
+                self.session.invalidate(&credentials).await;
                 Err(Error::Denied(response.summary()))
             }
             _ => Ok(response),
@@ -105,7 +105,7 @@ impl Aws {
 /// `NotFound` for `com.amazonaws.kms#NotFoundException`.
 fn exception(response: &Response) -> &str {
     let name = response
-        .optional("/__type")
+        .optional_text("/__type")
         .and_then(|name| name.rsplit('#').next());
     name.unwrap_or_default().trim_end_matches("Exception")
 }

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use auth::{SecretKey, encoded};
+use auth::{SecretKey, url_encode};
 use serde_json::json;
 
-use super::Name;
+use super::KeyName;
 use super::message::{Request, Response, last_segment};
 use super::secret_store::{SecretStore, Version};
-use super::session::{Credential, Session};
+use super::session::{Credential, TokenCache};
 use super::transport::Transport;
 use super::wrap::Key;
 use crate::Error;
@@ -41,7 +41,7 @@ pub enum AzureLogin {
 pub(super) struct KeyVault {
     transport: Transport,
     login: AzureLogin,
-    session: Session<SecretKey>,
+    session: TokenCache<SecretKey>,
     prefix: String,
 }
 
@@ -50,28 +50,31 @@ impl KeyVault {
         Self {
             transport,
             login,
-            session: Session::new(),
+            session: TokenCache::new(),
             prefix,
         }
     }
 
-    async fn fetch(&self, name: Name<'_>, id: Option<&str>) -> Result<Response, Error> {
+    async fn fetch(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Response, Error> {
         let id = id.unwrap_or_default();
         let target = format!("/secrets/{}{name}/{id}?{API_VERSION}", self.prefix);
         self.send(Request::get(target)).await
     }
 
-    async fn add_version(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn add_version(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let request = Request::put(format!("/secrets/{}{name}?{API_VERSION}", self.prefix));
         let body = json!({ "value": key.to_base64().as_str() });
-        self.send(request.json(body)).await?.ok().map(drop)
+        self.send(request.json(body))
+            .await?
+            .check_status()
+            .map(drop)
     }
 
     async fn send(&self, request: Request) -> Result<Response, Error> {
         let token = self.session.token(self.log_in()).await?;
         let response = self.transport.send(request.bearer(&token)).await?;
         if response.status == 401 {
-            self.session.forget(&token).await;
+            self.session.invalidate(&token).await;
         }
         Ok(response)
     }
@@ -93,11 +96,12 @@ impl KeyVault {
                 (url, request)
             }
             AzureLogin::ManagedIdentity { url, client_id } => {
-                let mut query = format!("api-version=2018-02-01&resource={}", encoded(&resource));
+                let mut query =
+                    format!("api-version=2018-02-01&resource={}", url_encode(&resource));
                 query.extend(
                     client_id
                         .iter()
-                        .map(|id| format!("&client_id={}", encoded(id))),
+                        .map(|id| format!("&client_id={}", url_encode(id))),
                 );
                 let request = Request::get(format!("/metadata/identity/oauth2/token?{query}"));
                 (url, request.header("metadata", "true"))
@@ -119,18 +123,18 @@ impl KeyVault {
 #[async_trait]
 impl SecretStore for KeyVault {
     /// The vault ignores case and policies do not, so each key has one spelling only.
-    fn allows(character: char) -> bool {
+    fn is_name_char(character: char) -> bool {
         matches!(character, 'a'..='z' | '0'..='9' | '-')
     }
 
-    async fn read(&self, name: Name<'_>, id: Option<&str>) -> Result<Version, Error> {
+    async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let response = self.fetch(name, id).await?;
-        if is_absent(&response)
-            || response.optional("/error/innererror/code") == Some("SecretDisabled")
+        if is_not_found(&response)
+            || response.optional_text("/error/innererror/code") == Some("SecretDisabled")
         {
-            return Err(name.missing());
+            return Err(name.not_found());
         }
-        let version = response.ok()?;
+        let version = response.check_status()?;
         Ok(Version {
             id: last_segment(version.text("/id")?).to_owned(),
             key: version.key("/value")?,
@@ -138,15 +142,15 @@ impl SecretStore for KeyVault {
     }
 
     /// Nodes that race add a version each, and both stay readable.
-    async fn insert(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let found = self.fetch(name, None).await?;
-        if !is_absent(&found) {
-            return found.ok().and(Err(name.taken()));
+        if !is_not_found(&found) {
+            return found.check_status().and(Err(name.already_exists()));
         }
         self.add_version(name, key).await
     }
 
-    async fn append(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         self.read(name, None).await?;
         self.add_version(name, key).await
     }
@@ -154,13 +158,13 @@ impl SecretStore for KeyVault {
     async fn names(&self) -> Result<Vec<String>, Error> {
         let (mut names, mut target) = (Vec::new(), format!("/secrets?{API_VERSION}"));
         loop {
-            let page = self.send(Request::get(target)).await?.ok()?;
-            let secrets = page.each("/value", "/id").map(last_segment);
-            let ours = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
-            names.extend(ours.map(str::to_owned));
+            let page = self.send(Request::get(target)).await?.check_status()?;
+            let secrets = page.list_field("/value", "/id").map(last_segment);
+            let key_names = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
+            names.extend(key_names.map(str::to_owned));
             // Only the query is followed: our token goes to no other host.
             match page
-                .optional("/nextLink")
+                .optional_text("/nextLink")
                 .and_then(|link| link.split_once('?'))
             {
                 Some((_, query)) => target = format!("/secrets?{query}"),
@@ -170,6 +174,6 @@ impl SecretStore for KeyVault {
     }
 }
 
-fn is_absent(response: &Response) -> bool {
-    response.optional("/error/code") == Some("SecretNotFound")
+fn is_not_found(response: &Response) -> bool {
+    response.optional_text("/error/code") == Some("SecretNotFound")
 }

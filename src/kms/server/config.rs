@@ -8,10 +8,10 @@ use super::aws::{AwsConfig, AwsKms, SecretsManager};
 use super::azure::{AzureLogin, KeyVault};
 use super::gcp::{GcpLogin, SecretManager};
 use super::kes::Kes;
-use super::retry::Retrying;
+use super::retry::RetryingClient;
 use super::transport::Transport;
 use super::vault::{Kv, Transit, VaultConfig};
-use super::{Api, ClientCertificate, KeyServer};
+use super::{ClientCertificate, KeyServer, VendorApi};
 
 /// One key server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct ServerConfig {
     /// The master key for requests that name none.
     pub default_key: String,
     /// Files, and directories of files, with the certificate authorities to trust.
-    pub authorities: Vec<PathBuf>,
+    pub ca_paths: Vec<PathBuf>,
     /// For mutual TLS.
     pub certificate: Option<ClientCertificate>,
 }
@@ -89,7 +89,7 @@ impl ServerConfig {
             tls.client_auth_cert_resolver = certificate.resolver();
         }
         let transport = Transport::new(self.endpoints.clone(), tls);
-        let api: Box<dyn Api> = match self.service.clone() {
+        let api: Box<dyn VendorApi> = match self.service.clone() {
             Service::VaultTransit(vault) => Box::new(Transit::new(transport, vault)),
             Service::VaultKv { vault, folder } => Box::new(Kv::new(transport, vault, folder)),
             Service::AwsKms(aws) => Box::new(AwsKms::new(transport, aws)),
@@ -107,6 +107,6 @@ impl ServerConfig {
             Service::Kes => Box::new(Kes(transport)),
         };
         let config = self.clone();
-        Box::new(Retrying { config, api })
+        Box::new(RetryingClient { config, api })
     }
 }

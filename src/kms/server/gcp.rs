@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use auth::{SecretKey, encoded};
+use auth::{SecretKey, url_encode};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine;
@@ -14,15 +14,15 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::Name;
+use super::KeyName;
 use super::message::{Request, Response, last_segment, wipe};
 use super::secret_store::{SecretStore, Version};
-use super::session::{Session, now};
+use super::session::{TokenCache, now};
 use super::transport::Transport;
 use super::wrap::Key;
 use crate::Error;
 
-const ASSERTION_LIFE_SECS: u64 = 3600;
+const ASSERTION_TTL_SECS: u64 = 3600;
 
 /// How to log in to Google Cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl ServiceAccount {
             "scope": "https://www.googleapis.com/auth/cloud-platform",
             "aud": self.token_url,
             "iat": now,
-            "exp": now + ASSERTION_LIFE_SECS,
+            "exp": now + ASSERTION_TTL_SECS,
         });
         let parts = [header, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()));
         let (text, key, random) = (parts.join("."), self.key_pair()?, SystemRandom::new());
@@ -87,7 +87,7 @@ impl ServiceAccount {
 pub(super) struct SecretManager {
     transport: Transport,
     login: GcpLogin,
-    session: Session<SecretKey>,
+    session: TokenCache<SecretKey>,
     /// The path of the project's secrets.
     secrets: String,
     prefix: String,
@@ -103,24 +103,27 @@ impl SecretManager {
         Self {
             transport,
             login,
-            session: Session::new(),
-            secrets: format!("/v1/projects/{}/secrets", encoded(project)),
+            session: TokenCache::new(),
+            secrets: format!("/v1/projects/{}/secrets", url_encode(project)),
             prefix,
         }
     }
 
-    async fn access(&self, name: Name<'_>, id: &str) -> Result<Response, Error> {
+    async fn access(&self, name: KeyName<'_>, id: &str) -> Result<Response, Error> {
         let path = format!("{}/versions/{id}:access", self.path(name));
         self.send(Request::get(path)).await
     }
 
-    async fn add_version(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn add_version(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let body = json!({ "payload": { "data": key.to_base64().as_str() } });
         let request = Request::post(format!("{}:addVersion", self.path(name)));
-        self.send(request.json(body)).await?.ok().map(drop)
+        self.send(request.json(body))
+            .await?
+            .check_status()
+            .map(drop)
     }
 
-    fn path(&self, name: Name<'_>) -> String {
+    fn path(&self, name: KeyName<'_>) -> String {
         format!("{}/{}{name}", self.secrets, self.prefix)
     }
 
@@ -128,7 +131,7 @@ impl SecretManager {
         let token = self.session.token(self.log_in()).await?;
         let response = self.transport.send(request.bearer(&token)).await?;
         if response.status == 401 {
-            self.session.forget(&token).await;
+            self.session.invalidate(&token).await;
         }
         Ok(response)
     }
@@ -136,10 +139,14 @@ impl SecretManager {
     async fn log_in(&self) -> Result<(SecretKey, Duration), Error> {
         let (url, request) = match &self.login {
             GcpLogin::ServiceAccount(account) => {
-                let unfit = || Error::Denied("the service account's key cannot sign".to_owned());
+                let invalid_key =
+                    || Error::Denied("the service account's key cannot sign".to_owned());
                 let request = Request::post("").form(&[
                     ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
-                    ("assertion", account.assertion().ok_or_else(unfit)?.reveal()),
+                    (
+                        "assertion",
+                        account.assertion().ok_or_else(invalid_key)?.reveal(),
+                    ),
                 ]);
                 (&account.token_url, request)
             }
@@ -154,13 +161,13 @@ impl SecretManager {
 
 #[async_trait]
 impl SecretStore for SecretManager {
-    async fn read(&self, name: Name<'_>, id: Option<&str>) -> Result<Version, Error> {
+    async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let response = self.access(name, id.unwrap_or("latest")).await?;
         // The precondition is that the version is neither disabled nor destroyed.
-        if let Some("NOT_FOUND" | "FAILED_PRECONDITION") = response.optional("/error/status") {
-            return Err(name.missing());
+        if let Some("NOT_FOUND" | "FAILED_PRECONDITION") = response.optional_text("/error/status") {
+            return Err(name.not_found());
         }
-        let version = response.ok()?;
+        let version = response.check_status()?;
         Ok(Version {
             id: last_segment(version.text("/name")?).to_owned(),
             key: version.key("/payload/data")?,
@@ -168,19 +175,19 @@ impl SecretStore for SecretManager {
     }
 
     /// Completes a secret that was left without a version. Nodes that race add one each, and both stay readable.
-    async fn insert(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let request = Request::post(format!("{}?secretId={}{name}", self.secrets, self.prefix));
         let body = json!({ "replication": { "automatic": {} } });
         let created = self.send(request.json(body)).await?;
         if created.status != 409 {
-            created.ok()?;
+            created.check_status()?;
         } else if self.access(name, "1").await?.status != 404 {
-            return Err(name.taken());
+            return Err(name.already_exists());
         }
         self.add_version(name, key).await
     }
 
-    async fn append(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         self.read(name, None).await?;
         self.add_version(name, key).await
     }
@@ -188,12 +195,12 @@ impl SecretStore for SecretManager {
     async fn names(&self) -> Result<Vec<String>, Error> {
         let (mut names, mut target) = (Vec::new(), self.secrets.clone());
         loop {
-            let page = self.send(Request::get(target)).await?.ok()?;
-            let secrets = page.each("/secrets", "/name").map(last_segment);
-            let ours = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
-            names.extend(ours.map(str::to_owned));
-            match page.optional("/nextPageToken") {
-                Some(token) => target = format!("{}?pageToken={}", self.secrets, encoded(token)),
+            let page = self.send(Request::get(target)).await?.check_status()?;
+            let secrets = page.list_field("/secrets", "/name").map(last_segment);
+            let key_names = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
+            names.extend(key_names.map(str::to_owned));
+            match page.optional_text("/nextPageToken") {
+                Some(token) => target = format!("{}?pageToken={}", self.secrets, url_encode(token)),
                 None => return Ok(names),
             }
         }

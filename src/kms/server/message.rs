@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use auth::{SecretKey, encoded};
+use auth::{SecretKey, url_encode};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::wrap::Key;
 use crate::Error;
 
 /// Where the vendors put the text of an error.
-const MESSAGES: [&str; 6] = [
+const ERROR_MESSAGE_FIELDS: [&str; 6] = [
     "/errors/0",
     "/error/message",
     "/error_description",
@@ -86,7 +86,7 @@ impl Request {
     pub(super) fn form(mut self, fields: &[(&str, &str)]) -> Self {
         let mut body = Zeroizing::new(Vec::with_capacity(BODY_CAPACITY));
         for &(name, value) in fields {
-            let value = Zeroizing::new(encoded(value));
+            let value = Zeroizing::new(url_encode(value));
             body.extend([name, "=", &value, "&"].into_iter().flat_map(str::bytes));
         }
         body.pop();
@@ -109,7 +109,7 @@ impl Response {
     }
 
     /// Itself, if it reports success.
-    pub(super) fn ok(self) -> Result<Self, Error> {
+    pub(super) fn check_status(self) -> Result<Self, Error> {
         match self.status {
             200..300 => Ok(self),
             401 | 403 => Err(Error::Denied(self.summary())),
@@ -118,18 +118,20 @@ impl Response {
     }
 
     /// The same for a login, where wrong credentials count as a bad request too.
-    pub(super) fn logged_in(self) -> Result<Self, Error> {
+    pub(super) fn check_login_status(self) -> Result<Self, Error> {
         match self.status {
             400 | 401 | 403 => Err(Error::Denied(format!("login: {}", self.summary()))),
-            _ => self.ok(),
+            _ => self.check_status(),
         }
     }
 
     /// The text of the error, or nothing.
     pub(super) fn message(&self) -> &str {
-        let message = MESSAGES.iter().find_map(|field| self.optional(field));
+        let message = ERROR_MESSAGE_FIELDS
+            .iter()
+            .find_map(|field| self.optional_text(field));
         message
-            .or_else(|| self.element("Message").ok())
+            .or_else(|| self.xml_element("Message").ok())
             .unwrap_or_default()
     }
 
@@ -144,7 +146,7 @@ impl Response {
         str::from_utf8(&self.body).unwrap_or_default()
     }
 
-    pub(super) fn optional(&self, field: &str) -> Option<&str> {
+    pub(super) fn optional_text(&self, field: &str) -> Option<&str> {
         self.json
             .pointer(field)?
             .as_str()
@@ -152,13 +154,13 @@ impl Response {
     }
 
     pub(super) fn text(&self, field: &str) -> Result<&str, Error> {
-        self.optional(field).ok_or_else(|| malformed(field))
+        self.optional_text(field).ok_or_else(|| malformed(field))
     }
 
     /// A number, in quotes or not.
     pub(super) fn number(&self, field: &str) -> Result<u64, Error> {
         let number = self.json.pointer(field).and_then(Value::as_u64);
-        let number = number.or_else(|| self.optional(field)?.parse().ok());
+        let number = number.or_else(|| self.optional_text(field)?.parse().ok());
         number.ok_or_else(|| malformed(field))
     }
 
@@ -174,7 +176,7 @@ impl Response {
     }
 
     /// One field of every item of a list. Vendors leave empty lists out.
-    pub(super) fn each(&self, list: &str, field: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn list_field(&self, list: &str, field: &str) -> impl Iterator<Item = &str> {
         let items = self.json.pointer(list).and_then(Value::as_array);
         items
             .into_iter()
@@ -183,7 +185,7 @@ impl Response {
     }
 
     /// The text of an element, if the body is XML.
-    pub(super) fn element(&self, name: &str) -> Result<&str, Error> {
+    pub(super) fn xml_element(&self, name: &str) -> Result<&str, Error> {
         let rest = self.body().split_once(&format!("<{name}>"));
         let text = rest.and_then(|(_, rest)| rest.split('<').next());
         text.map(str::trim).ok_or_else(|| malformed(name))
@@ -191,8 +193,8 @@ impl Response {
 
     /// An OAuth 2.0 access token and its lifetime (RFC 6749, 5.1).
     pub(super) fn access_token(&self) -> Result<(SecretKey, Duration), Error> {
-        let life = Duration::from_secs(self.number("/expires_in")?);
-        Ok((SecretKey::new(self.text("/access_token")?), life))
+        let ttl = Duration::from_secs(self.number("/expires_in")?);
+        Ok((SecretKey::new(self.text("/access_token")?), ttl))
     }
 }
 

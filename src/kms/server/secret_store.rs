@@ -1,13 +1,13 @@
 //! Servers that only store secrets: a master key is fetched for each call, and wraps on this node.
 
 use async_trait::async_trait;
-use seal::OuterKey;
+use crypto::KeyEncryptionKey;
 use zeroize::Zeroizing;
 
 use super::message::malformed;
-use super::name::is_plain;
+use super::name::is_url_safe;
 use super::wrap::{Key, Wrapped};
-use super::{Api, Generated, Name};
+use super::{GeneratedKey, KeyName, VendorApi};
 use crate::Error;
 
 /// One version of a master key.
@@ -20,31 +20,31 @@ pub(super) struct Version {
 #[async_trait]
 pub(super) trait SecretStore: Send + Sync {
     /// See [`Api::allows`].
-    fn allows(character: char) -> bool {
-        is_plain(character)
+    fn is_name_char(character: char) -> bool {
+        is_url_safe(character)
     }
 
     /// The version of this id, or else the newest.
-    async fn read(&self, name: Name<'_>, id: Option<&str>) -> Result<Version, Error>;
+    async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error>;
 
     /// Stores the first version.
-    async fn insert(&self, name: Name<'_>, key: &Key) -> Result<(), Error>;
+    async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error>;
 
     /// Stores one more version.
-    async fn append(&self, name: Name<'_>, key: &Key) -> Result<(), Error>;
+    async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error>;
 
     async fn names(&self) -> Result<Vec<String>, Error>;
 }
 
 #[async_trait]
-impl<S: SecretStore> Api for S {
-    fn allows(&self, character: char) -> bool {
-        <S as SecretStore>::allows(character)
+impl<S: SecretStore> VendorApi for S {
+    fn is_name_char(&self, character: char) -> bool {
+        <S as SecretStore>::is_name_char(character)
     }
 
-    async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error> {
+    async fn generate(&self, name: KeyName<'_>, context: &[u8]) -> Result<GeneratedKey, Error> {
         let newest = self.read(name, None).await?;
-        match is_id(&newest.id) {
+        match is_valid_version_id(&newest.id) {
             true => Ok(newest.key.generate(&newest.id, context)),
             false => Err(malformed("version")),
         }
@@ -52,23 +52,24 @@ impl<S: SecretStore> Api for S {
 
     async fn decrypt(
         &self,
-        name: Name<'_>,
+        name: KeyName<'_>,
         wrapped: &[u8],
         context: &[u8],
-    ) -> Result<OuterKey, Error> {
-        let wrapped = Wrapped::parse(wrapped).filter(|wrapped| is_id(wrapped.reference));
-        let wrapped = wrapped.ok_or_else(|| name.wrong())?;
+    ) -> Result<KeyEncryptionKey, Error> {
+        let wrapped =
+            Wrapped::parse(wrapped).filter(|wrapped| is_valid_version_id(wrapped.reference));
+        let wrapped = wrapped.ok_or_else(|| name.wrong_key())?;
         let version = self.read(name, Some(wrapped.reference)).await?;
         wrapped
-            .open(&version.key, context)
-            .ok_or_else(|| name.wrong())
+            .decrypt(&version.key, context)
+            .ok_or_else(|| name.wrong_key())
     }
 
-    async fn create(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn create(&self, name: KeyName<'_>) -> Result<(), Error> {
         self.insert(name, &Key::random()).await
     }
 
-    async fn rotate(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn rotate(&self, name: KeyName<'_>) -> Result<(), Error> {
         self.append(name, &Key::random()).await
     }
 
@@ -78,8 +79,8 @@ impl<S: SecretStore> Api for S {
 }
 
 /// Ids come back from drives and go into URLs.
-fn is_id(text: &str) -> bool {
-    Name::parse(text, is_plain).is_some()
+fn is_valid_version_id(text: &str) -> bool {
+    KeyName::parse(text, is_url_safe).is_some()
 }
 
 /// All versions of a master key in one secret, for stores that discard old versions of secrets: base64 with commas in
@@ -112,7 +113,7 @@ impl<'a> History<'a> {
         }
     }
 
-    pub(super) fn with(&self, key: &Key) -> Zeroizing<String> {
+    pub(super) fn with_version(&self, key: &Key) -> Zeroizing<String> {
         Zeroizing::new([self.0, &key.to_base64()].join(","))
     }
 }

@@ -13,9 +13,9 @@ use zeroize::Zeroizing;
 use crate::Error;
 
 /// No token is trusted to live longer.
-pub(super) const LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(super) const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How long a refused login is remembered, so that requests do not turn into a flood of them.
-const REFUSAL_LIFE: Duration = Duration::from_secs(1);
+const DENIED_LOGIN_TTL: Duration = Duration::from_secs(1);
 
 /// A secret to log in with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,14 +47,14 @@ impl Credential {
 }
 
 /// The outcome of the last login. The lock is held during a login, so that all who wait share it.
-pub(super) struct Session<T>(Mutex<Option<Login<T>>>);
+pub(super) struct TokenCache<T>(Mutex<Option<Login<T>>>);
 
 struct Login<T> {
     outcome: Result<T, Error>,
-    until: Instant,
+    expires: Instant,
 }
 
-impl<T: Clone + PartialEq> Session<T> {
+impl<T: Clone + PartialEq> TokenCache<T> {
     pub(super) fn new() -> Self {
         Self(Mutex::new(None))
     }
@@ -65,20 +65,20 @@ impl<T: Clone + PartialEq> Session<T> {
         login: impl Future<Output = Result<(T, Duration), Error>>,
     ) -> Result<T, Error> {
         let mut last = self.0.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| Instant::now() < last.until) {
+        if let Some(last) = last.as_ref().filter(|last| Instant::now() < last.expires) {
             return last.outcome.clone();
         }
-        let (outcome, life) = match login.await {
-            Ok((token, life)) => (Ok(token), life.min(LIFE_MAX) / 2),
-            Err(error @ Error::Denied(_)) => (Err(error), REFUSAL_LIFE),
+        let (outcome, ttl) = match login.await {
+            Ok((token, ttl)) => (Ok(token), ttl.min(TOKEN_TTL_MAX) / 2),
+            Err(error @ Error::Denied(_)) => (Err(error), DENIED_LOGIN_TTL),
             Err(error) => return Err(error),
         };
-        let until = Instant::now() + life;
-        last.insert(Login { outcome, until }).outcome.clone()
+        let expires = Instant::now() + ttl;
+        last.insert(Login { outcome, expires }).outcome.clone()
     }
 
     /// Drops a token that the server has rejected, unless it was replaced in the meantime.
-    pub(super) async fn forget(&self, token: &T) {
+    pub(super) async fn invalidate(&self, token: &T) {
         let mut last = self.0.lock().await;
         last.take_if(|last| last.outcome.as_ref() == Ok(token));
     }

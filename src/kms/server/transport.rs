@@ -17,14 +17,14 @@ use zeroize::Zeroizing;
 
 use super::message::{Request, Response};
 use crate::Error;
-use crate::traceless::Connections;
+use crate::zeroizing::ZeroizingExecutor;
 
-const CONNECT_WAIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Leaves time for another endpoint before the deadline of the call.
-const RESPONSE_WAIT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_LEN_MAX: usize = 4 << 20;
 
-type Failure = Box<dyn StdError + Send + Sync>;
+type BoxError = Box<dyn StdError + Send + Sync>;
 
 pub(super) struct Transport {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
@@ -38,9 +38,9 @@ impl Transport {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_WAIT));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let client = Client::builder(Connections)
+        let client = Client::builder(ZeroizingExecutor)
             .pool_max_idle_per_host(0)
             .build(connector.https_or_http().enable_http1().wrap_connector(tcp));
         Self {
@@ -61,12 +61,12 @@ impl Transport {
         let count = self.endpoints.len();
         let ring = self.endpoints.iter().enumerate().cycle();
         let mut outcome = Err(Error::Unavailable("it has no endpoint".to_owned()));
-        for (at, endpoint) in ring.skip(self.preferred.load(Relaxed)).take(count) {
+        for (index, endpoint) in ring.skip(self.preferred.load(Relaxed)).take(count) {
             let result = self.exchange(endpoint, &request).await;
             if !result.as_ref().is_ok_and(|response| response.status < 500) {
-                self.preferred.store((at + 1) % count, Relaxed);
+                self.preferred.store((index + 1) % count, Relaxed);
             }
-            let is_unsent = result.as_ref().is_err_and(is_connect);
+            let is_unsent = result.as_ref().is_err_and(is_connect_error);
             outcome = result.map_err(|failure| unavailable(endpoint, &*failure));
             if !is_unsent {
                 break;
@@ -80,25 +80,25 @@ impl Transport {
         let result = self.exchange(url, &request).await;
         result
             .map_err(|failure| unavailable(url, &*failure))?
-            .logged_in()
+            .check_login_status()
     }
 
-    async fn exchange(&self, base: &str, request: &Request) -> Result<Response, Failure> {
+    async fn exchange(&self, base: &str, request: &Request) -> Result<Response, BoxError> {
         let mut outgoing = http::Request::new(Full::new(request.body.clone()));
         *outgoing.method_mut() = request.method.clone();
         *outgoing.uri_mut() = format!("{base}{}", request.target).parse()?;
         *outgoing.headers_mut() = request.headers.clone();
         let exchange = async {
-            let (head, body) = self.client.request(outgoing).await?.into_parts();
+            let (parts, body) = self.client.request(outgoing).await?.into_parts();
             let body = Limited::new(body, RESPONSE_LEN_MAX).collect().await?;
             let body = Zeroizing::new(Vec::from(body.to_bytes()));
-            Ok(Response::new(head.status.as_u16(), body))
+            Ok(Response::new(parts.status.as_u16(), body))
         };
-        timeout(RESPONSE_WAIT, exchange).await?
+        timeout(RESPONSE_TIMEOUT, exchange).await?
     }
 }
 
-fn is_connect(failure: &Failure) -> bool {
+fn is_connect_error(failure: &BoxError) -> bool {
     failure
         .downcast_ref()
         .is_some_and(legacy::Error::is_connect)

@@ -9,7 +9,7 @@ use auth::SecretKey;
 use serde_json::json;
 
 use super::message::{Request, Response};
-use super::session::{Credential, LIFE_MAX, Session};
+use super::session::{Credential, TOKEN_TTL_MAX, TokenCache};
 use super::transport::Transport;
 use crate::Error;
 pub(super) use kv::Kv;
@@ -54,7 +54,7 @@ pub enum VaultLogin {
 struct Vault {
     transport: Transport,
     config: VaultConfig,
-    session: Session<SecretKey>,
+    session: TokenCache<SecretKey>,
 }
 
 impl Vault {
@@ -62,7 +62,7 @@ impl Vault {
         Self {
             transport,
             config,
-            session: Session::new(),
+            session: TokenCache::new(),
         }
     }
 
@@ -75,7 +75,7 @@ impl Vault {
             // A policy's refusal looks the same, and S3 clients can provoke it: that must not cost a login each time.
             let lookup = Request::get("/v1/auth/token/lookup-self");
             if self.send_as(&token, lookup).await?.status == 403 {
-                self.session.forget(&token).await;
+                self.session.invalidate(&token).await;
             }
         }
         Ok(response)
@@ -85,12 +85,12 @@ impl Vault {
         let response = self
             .send(Request::get(format!("{folder}?list=true")))
             .await?;
-        if is_absent(&response) {
+        if is_not_found(&response) {
             return Ok(Vec::new());
         }
         Ok(response
-            .ok()?
-            .each("/data/keys", "")
+            .check_status()?
+            .list_field("/data/keys", "")
             .map(str::to_owned)
             .collect())
     }
@@ -115,10 +115,13 @@ impl Vault {
             }
         };
         let request = Request::post(format!("/v1/auth/{mount}/login")).json(body);
-        let response = self.send_in_namespace(request).await?.logged_in()?;
+        let response = self
+            .send_in_namespace(request)
+            .await?
+            .check_login_status()?;
         Ok((
             SecretKey::new(response.text("/auth/client_token")?),
-            lease(&response),
+            token_ttl(&response),
         ))
     }
 
@@ -127,8 +130,8 @@ impl Vault {
         let request = Request::post("/v1/auth/token/renew-self").json(json!({}));
         let response = self.send_as(&token, request).await?;
         match response.status {
-            400 | 403 => Ok((token, LIFE_MAX)),
-            _ => Ok((token, lease(&response.ok()?))),
+            400 | 403 => Ok((token, TOKEN_TTL_MAX)),
+            _ => Ok((token, token_ttl(&response.check_status()?))),
         }
     }
 
@@ -146,15 +149,15 @@ impl Vault {
 }
 
 /// How long a token lives. Zero stands for ever.
-fn lease(response: &Response) -> Duration {
+fn token_ttl(response: &Response) -> Duration {
     match response.number("/auth/lease_duration") {
         Ok(seconds @ 1..) => Duration::from_secs(seconds),
-        _ => LIFE_MAX,
+        _ => TOKEN_TTL_MAX,
     }
 }
 
 /// Whether the engine says that nothing is there. A missing engine comes with a message, and a proxy's page has none of Vault's fields.
-fn is_absent(response: &Response) -> bool {
+fn is_not_found(response: &Response) -> bool {
     let has = |field: &&str| response.body().contains(*field);
     response.status == 404
         && response.message().is_empty()

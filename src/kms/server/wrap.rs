@@ -8,10 +8,10 @@ use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use seal::{Cipher, OuterKey};
+use crypto::{Cipher, KeyEncryptionKey};
 use zeroize::Zeroizing;
 
-use super::Generated;
+use super::GeneratedKey;
 
 const FORMAT: u8 = 1;
 const LABEL: &[u8] = b"sarsen kms wrap v1";
@@ -35,14 +35,14 @@ impl Key {
         Zeroizing::new(BASE64_STANDARD.encode(self.0.as_slice()))
     }
 
-    pub(super) fn to_outer(&self) -> OuterKey {
-        OuterKey::new(*self.0)
+    pub(super) fn to_outer(&self) -> KeyEncryptionKey {
+        KeyEncryptionKey::new(*self.0)
     }
 
     /// Makes a key and wraps it under this one.
-    pub(super) fn generate(&self, reference: &str, context: &[u8]) -> Generated {
+    pub(super) fn generate(&self, reference: &str, context: &[u8]) -> GeneratedKey {
         let key = Self::random();
-        Generated {
+        GeneratedKey {
             key: key.to_outer(),
             wrapped: self.wrap(key, &Self::random().0, reference, context),
         }
@@ -51,7 +51,7 @@ impl Key {
     fn wrap(&self, mut key: Self, salt: &[u8; 32], reference: &str, context: &[u8]) -> Vec<u8> {
         let tag = self
             .cipher(salt, reference)
-            .seal([0; 12], context, &mut *key.0);
+            .encrypt([0; 12], context, &mut *key.0);
         [&[FORMAT][..], salt, &*key.0, &tag, reference.as_bytes()].concat()
     }
 
@@ -61,7 +61,7 @@ impl Key {
         let mut key = Zeroizing::new([0; 32]);
         secret
             .expand(&info, HKDF_SHA256)
-            .and_then(|made| made.fill(&mut *key))
+            .and_then(|okm| okm.fill(&mut *key))
             .expect("HKDF gives 32 bytes");
         Cipher::new(&key)
     }
@@ -70,7 +70,7 @@ impl Key {
 /// A wrapped key, taken apart.
 pub(super) struct Wrapped<'a> {
     salt: &'a [u8; 32],
-    sealed: &'a [u8; 48],
+    ciphertext: &'a [u8; 48],
     /// Not authentic until the key has opened.
     pub(super) reference: &'a str,
 }
@@ -78,20 +78,25 @@ pub(super) struct Wrapped<'a> {
 impl<'a> Wrapped<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (salt, rest) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk()?;
-        let (sealed, reference) = rest.split_first_chunk()?;
+        let (ciphertext, reference) = rest.split_first_chunk()?;
         let reference = str::from_utf8(reference).ok()?;
         Some(Self {
             salt,
-            sealed,
+            ciphertext,
             reference,
         })
     }
 
-    pub(super) fn open(&self, under: &Key, context: &[u8]) -> Option<OuterKey> {
-        let mut key = Key(Zeroizing::new(*self.sealed.first_chunk()?));
-        under
+    pub(super) fn decrypt(&self, master: &Key, context: &[u8]) -> Option<KeyEncryptionKey> {
+        let mut key = Key(Zeroizing::new(*self.ciphertext.first_chunk()?));
+        master
             .cipher(self.salt, self.reference)
-            .open([0; 12], context, &mut *key.0, *self.sealed.last_chunk()?)
+            .decrypt(
+                [0; 12],
+                context,
+                &mut *key.0,
+                *self.ciphertext.last_chunk()?,
+            )
             .ok()?;
         Some(key.to_outer())
     }
@@ -110,29 +115,33 @@ mod tests {
         Key(Zeroizing::new([byte; 32]))
     }
 
-    fn opens(bytes: &[u8], under: u8, context: &[u8]) -> bool {
-        Wrapped::parse(bytes).is_some_and(|wrapped| wrapped.open(&key(under), context).is_some())
+    fn decrypts(bytes: &[u8], master: u8, context: &[u8]) -> bool {
+        Wrapped::parse(bytes)
+            .is_some_and(|wrapped| wrapped.decrypt(&key(master), context).is_some())
     }
 
     /// The expected bytes were made with Python's `cryptography`.
     #[test]
-    fn the_format_stays() {
+    fn wrapped_format_matches_reference_vector() {
         let wrapped = key(1).wrap(key(2), &[3; 32], "7", b"context");
         let expected = "AQMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDhz8zPXR5O2oEhgrfWfO5zvDfL6K54qRBg+rFXdi/rLNKVa9339k7fxrTmgnLPXcdNw==";
         assert_eq!(BASE64_STANDARD.encode(wrapped), expected);
     }
 
     #[test]
-    fn a_key_opens_only_unchanged_under_its_master_key_in_its_context() {
+    fn decryption_requires_intact_data_right_key_and_context() {
         let wrapped = key(1).generate("12", b"here").wrapped;
-        assert!(opens(&wrapped, 1, b"here"));
-        assert!(!opens(&wrapped, 2, b"here"));
-        assert!(!opens(&wrapped, 1, b"there"));
+        assert!(decrypts(&wrapped, 1, b"here"));
+        assert!(!decrypts(&wrapped, 2, b"here"));
+        assert!(!decrypts(&wrapped, 1, b"there"));
         for bit in 0..wrapped.len() * 8 {
             let mut changed = wrapped.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            assert!(!opens(&changed, 1, b"here"), "bit {bit}");
-            assert!(!opens(&wrapped[..bit / 8], 1, b"here"), "cut at bit {bit}");
+            assert!(!decrypts(&changed, 1, b"here"), "bit {bit}");
+            assert!(
+                !decrypts(&wrapped[..bit / 8], 1, b"here"),
+                "cut at bit {bit}"
+            );
         }
     }
 }

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{Admission, SlotFuture};
 use http::header::CONNECTION;
+use iam::{Admission, SlotFuture};
 use parking_lot::Mutex;
-use s3wire::{ErrorCode, S3Error};
+use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::sleep;
 

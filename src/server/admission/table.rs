@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::client_network;
+use iam::client_network;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

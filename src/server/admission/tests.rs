@@ -1,9 +1,9 @@
 use std::net::IpAddr;
 use std::pin::pin;
 
-use access::Admission;
 use futures_util::FutureExt;
-use s3wire::ErrorCode;
+use iam::Admission;
+use s3_types::ErrorCode;
 
 use super::connection::UNCHARGED_MEMORY;
 use super::table::GRACE_PERIOD;
@@ -139,7 +139,7 @@ async fn the_oldest_unauthenticated_connection_is_evicted_after_its_grace_period
     assert!(try_slot(&download));
     let flood = [(); 3].map(|()| anonymous(&control));
     let started = Instant::now();
-    control.make_room().await;
+    control.evict_until_below_limit().await;
     assert!(started.elapsed() >= GRACE_PERIOD);
     assert_eq!(flood.map(|it| is_evicted(&it)), [true, false, false]);
     assert!(!is_evicted(&user) && !is_evicted(&download));
@@ -150,7 +150,7 @@ async fn the_oldest_unauthenticated_connection_is_evicted_after_its_grace_period
 async fn a_valid_request_that_was_not_read_yet_cancels_an_eviction() {
     let control = control(4, 2);
     let user = Connection::open(&control, IpAddr::from([127, 0, 0, 1]));
-    control.make_room().await;
+    control.evict_until_below_limit().await;
     user.begin_request();
     user.mark_authenticated();
     assert!(!is_evicted(&user));
@@ -171,7 +171,11 @@ async fn anonymous_requests_do_not_postpone_an_eviction() {
         busy.begin_request();
     };
     repeat_request();
-    assert!(pin!(control.make_room()).now_or_never().is_some());
+    assert!(
+        pin!(control.evict_until_below_limit())
+            .now_or_never()
+            .is_some()
+    );
     repeat_request();
     assert!(is_evicted(&busy) && !is_evicted(&probe));
 }
@@ -181,7 +185,7 @@ async fn a_flood_from_one_address_spares_an_older_handshake_from_another() {
     let control = control(4, 6);
     let node = Connection::open(&control, IpAddr::from([10, 0, 0, 2]));
     let flood = [(); 2].map(|()| anonymous(&control));
-    control.make_room().await;
+    control.evict_until_below_limit().await;
     assert!(!is_evicted(&node) && is_evicted(&flood[0]));
 }
 
@@ -190,7 +194,7 @@ async fn a_flood_from_one_ipv6_network_counts_as_one_address() {
     let control = control(4, 6);
     let [node, first, _second] = ["2001:db8:1::1", "2001:db8::1", "2001:db8::2"]
         .map(|address| Connection::open(&control, address.parse().unwrap()));
-    control.make_room().await;
+    control.evict_until_below_limit().await;
     assert!(!is_evicted(&node) && is_evicted(&first));
 }
 
@@ -200,7 +204,7 @@ async fn a_warned_request_survives_only_if_it_authenticates() {
         let control = control(4, 2);
         let connection = anonymous(&control);
         let warning = connection.eviction_warning();
-        control.make_room().await;
+        control.evict_until_below_limit().await;
         let request = async {
             warning.await.unwrap();
             if is_valid {
@@ -218,7 +222,7 @@ async fn a_request_does_not_inherit_the_authentication_of_its_connection() {
     let proxy = authenticated(&control);
     finish(&proxy);
     proxy.begin_request();
-    control.make_room().await;
+    control.evict_until_below_limit().await;
     assert!(is_evicted(&proxy));
 }
 
@@ -227,10 +231,18 @@ async fn authenticated_connections_cannot_shut_out_new_ones() {
     let control = control(4, 4);
     let users = [(); 4].map(|()| authenticated(&control));
     finish(&users[1]);
-    assert!(pin!(control.make_room()).now_or_never().is_some());
+    assert!(
+        pin!(control.evict_until_below_limit())
+            .now_or_never()
+            .is_some()
+    );
     assert!(is_evicted(&users[1]), "the idle one goes first");
     let newest = authenticated(&control);
-    assert!(pin!(control.make_room()).now_or_never().is_some());
+    assert!(
+        pin!(control.evict_until_below_limit())
+            .now_or_never()
+            .is_some()
+    );
     assert!(is_evicted(&newest));
     assert_eq!(control.rejected(Limit::Connections), 2);
 }

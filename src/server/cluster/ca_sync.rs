@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{CaPhase, CaVersion};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ledger::{CaPhase, CaVersion};
-use peer::{JOIN_ALPN, JoinError, Peers, Probe};
+use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
 use crate::cluster::join_log::{JoinCaller, JoinLog};
-use crate::cluster::{Gate, Place};
+use crate::cluster::{PeerAcceptor, ResolvedConfig};
 use crate::node_ca::CaManager;
 
 /// How long unresponsive peers may delay a start.
@@ -51,17 +51,21 @@ impl CaRequest {
 
 /// Keeps this node's CA compatible with that of its peers.
 pub(super) struct CaSync {
-    gate: Arc<Gate>,
-    place: Arc<Place>,
+    acceptor: Arc<PeerAcceptor>,
+    node_config: Arc<ResolvedConfig>,
     ca: Arc<CaManager>,
     last_warning: Option<Instant>,
 }
 
 impl CaSync {
-    pub(super) fn new(gate: &Arc<Gate>, place: &Arc<Place>, ca: &Arc<CaManager>) -> Self {
+    pub(super) fn new(
+        acceptor: &Arc<PeerAcceptor>,
+        node_config: &Arc<ResolvedConfig>,
+        ca: &Arc<CaManager>,
+    ) -> Self {
         Self {
-            gate: Arc::clone(gate),
-            place: Arc::clone(place),
+            acceptor: Arc::clone(acceptor),
+            node_config: Arc::clone(node_config),
             ca: Arc::clone(ca),
             last_warning: None,
         }
@@ -71,7 +75,7 @@ impl CaSync {
     pub(super) async fn check_at_startup(&mut self) {
         let mut probes = self.probe(|_| true, STARTUP_PROBE_TIMEOUT);
         let (mut agreeing, mut mismatched) = (1, Vec::new());
-        while 2 * agreeing <= self.place.nodes.len() {
+        while 2 * agreeing <= self.node_config.nodes.len() {
             match probes.next().await {
                 Some((_, Probe::Current | Probe::Previous)) => agreeing += 1,
                 Some((node, Probe::OtherCa)) => mismatched.push(node),
@@ -88,10 +92,13 @@ impl CaSync {
             sleep(PROBE_INTERVAL).await;
             let version = self.ca.version();
             let is_reissuing = version.phase() == CaPhase::Reissuing;
-            let probes = self.probe(|node| is_reissuing || !peers.reaches(node), PROBE_TIMEOUT);
+            let probes = self.probe(
+                |node| is_reissuing || !peers.is_reachable(node),
+                PROBE_TIMEOUT,
+            );
             let mut results: Vec<_> = probes.collect().await;
             results.retain(|(_, result)| *result != Probe::Current);
-            if !results.iter().any(|(node, _)| peers.reaches(*node)) {
+            if !results.iter().any(|(node, _)| peers.is_reachable(*node)) {
                 self.ca.confirm(version);
             }
             results.retain(|(_, result)| *result == Probe::OtherCa);
@@ -105,13 +112,14 @@ impl CaSync {
     fn probe(
         &self,
         is_wanted: impl Fn(NodeId) -> bool,
-        within: Duration,
+        time_limit: Duration,
     ) -> FuturesUnordered<BoxFuture<'static, (NodeId, Probe)>> {
         let probes = FuturesUnordered::new();
-        for (&node, address) in &self.place.nodes {
-            if node != self.place.me && is_wanted(node) {
+        for (&node, address) in &self.node_config.nodes {
+            if node != self.node_config.node_id && is_wanted(node) {
                 let (credentials, address) = (self.ca.credentials().clone(), address.clone());
-                let probe = async move { (node, credentials.probe(node, &address, within).await) };
+                let probe =
+                    async move { (node, credentials.probe(node, &address, time_limit).await) };
                 probes.push(probe.boxed());
             }
         }
@@ -125,17 +133,20 @@ impl CaSync {
         }
         let known_ca = self.ca.version();
         let request = serde_json::to_vec(&CaRequest { known_ca }).unwrap_or_default();
-        let keys = self.gate.root_keys().await;
-        for address in nodes.iter().filter_map(|node| self.place.nodes.get(node)) {
+        let keys = self.acceptor.root_keys().await;
+        for address in nodes
+            .iter()
+            .filter_map(|node| self.node_config.nodes.get(node))
+        {
             let response =
-                peer::join::ask(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
+                rpc::join::call(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
             let remedy = match response {
                 Ok(record) if record.is_empty() => continue,
                 Ok(record) if self.ca.import(&record, address) => return true,
                 Ok(_) => {
                     "the peer's CA does not descend from this node's; check the mounts, or replace the outdated node"
                 }
-                Err(JoinError::Stranger) => {
+                Err(JoinError::WrongKey) => {
                     "if this node missed a rotation, restart it with the current root credential; if it was also restored or recovered, that discards the changes that its peers have accepted since"
                 }
                 Err(error) => {

@@ -8,98 +8,119 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use members::Members;
-use peer::{Answer, Answers, CallError, Peers, Refusal, Service};
+use membership::Membership;
+use rpc::{CallError, Peers, RpcFuture, RpcHandler, RpcRejection, Service};
 use tracing::Span;
 use types::{NodeId, RequestId};
 
 /// How long an errand may take: a commit waits for its turn and for its drives, and says so within that.
-const ERRAND_WITHIN: Duration = Duration::from_secs(45);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(45);
 /// The first byte of what the third node says: the answer follows, or why there is none.
-const ANSWERED: u8 = 0;
-const UNANSWERED: u8 = 1;
+const TAG_RESPONSE: u8 = 0;
+const TAG_UNKNOWN: u8 = 1;
 
 /// Carries the errands of this node, and passes on those of others.
 pub(crate) struct Relay {
     peers: Arc<Peers>,
-    members: Arc<Members>,
+    members: Arc<Membership>,
     /// Third nodes take turns: some may be cut off, too.
-    turn: AtomicUsize,
+    next_relay: AtomicUsize,
 }
 
 impl Relay {
-    pub(crate) fn new(peers: Arc<Peers>, members: Arc<Members>) -> Arc<Self> {
+    pub(crate) fn new(peers: Arc<Peers>, members: Arc<Membership>) -> Arc<Self> {
         Arc::new(Self {
             peers,
             members,
-            turn: AtomicUsize::new(0),
+            next_relay: AtomicUsize::new(0),
         })
     }
 
     /// Sends an errand to a node, which hears it once at most.
-    pub(crate) async fn send(&self, to: NodeId, errand: Bytes) -> Result<Bytes, CallError> {
-        let (peers, cause) = (&self.peers, access::current_request());
-        let call = peers.call_for(cause, to, Service::Store, errand.clone(), ERRAND_WITHIN);
-        let third = match call.await {
-            Err(error @ CallError::Unreached(_)) => self.third(to).ok_or(error)?,
-            heard => return heard,
+    pub(crate) async fn send(&self, to: NodeId, payload: Bytes) -> Result<Bytes, CallError> {
+        let (peers, request_id) = (&self.peers, iam::current_request_id());
+        let call = peers.call_with_request_id(
+            request_id,
+            to,
+            Service::Store,
+            payload.clone(),
+            FORWARD_TIMEOUT,
+        );
+        let relay = match call.await {
+            Err(error @ CallError::Unreachable(_)) => self.pick_relay(to).ok_or(error)?,
+            result => return result,
         };
-        let request = behind(&to.as_u64().to_be_bytes(), &errand);
-        let call = peers.call_for(cause, third, Service::Relay, request, ERRAND_WITHIN);
-        unpack(&call.await?)
+        let request = with_prefix(&to.as_u64().to_be_bytes(), &payload);
+        let call =
+            peers.call_with_request_id(request_id, relay, Service::Relay, request, FORWARD_TIMEOUT);
+        decode_outcome(&call.await?)
     }
 
     /// Through whom to try it, if the node lives.
-    fn third(&self, to: NodeId) -> Option<NodeId> {
-        let mut nodes: Vec<NodeId> = self.members.living().map(|member| member.node).collect();
+    fn pick_relay(&self, to: NodeId) -> Option<NodeId> {
+        let mut nodes: Vec<NodeId> = self
+            .members
+            .live_members()
+            .map(|member| member.node)
+            .collect();
         if !nodes.contains(&to) {
             return None;
         }
-        nodes.retain(|node| *node != to && self.peers.reaches(*node));
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        nodes.get(turn.checked_rem(nodes.len())?).copied()
+        nodes.retain(|node| *node != to && self.peers.is_reachable(*node));
+        let counter = self.next_relay.fetch_add(1, Ordering::Relaxed);
+        nodes.get(counter.checked_rem(nodes.len())?).copied()
     }
 }
 
-impl Answers for Relay {
-    fn answer(&self, _from: NodeId, request: Bytes) -> Answer {
+impl RpcHandler for Relay {
+    fn handle_call(&self, _from: NodeId, request: Bytes) -> RpcFuture {
         let peers = Arc::clone(&self.peers);
         Box::pin(async move {
             let to = request.first_chunk::<8>().copied().map(u64::from_be_bytes);
             // No connection is waited for: the node may just have died, and its slots be another's in a moment.
-            let Some(to) = to.map(NodeId::new).filter(|to| peers.reaches(*to)) else {
-                return Err(Refusal("a third node does not reach it either".to_owned()));
+            let Some(to) = to.map(NodeId::new).filter(|to| peers.is_reachable(*to)) else {
+                return Err(RpcRejection(
+                    "a third node does not reach it either".to_owned(),
+                ));
             };
-            let errand = request.slice(size_of::<u64>()..);
-            let cause = access::current_request();
-            let call = peers.call_for(cause, to, Service::Store, errand, ERRAND_WITHIN);
-            pack(call.await)
+            let payload = request.slice(size_of::<u64>()..);
+            let request_id = iam::current_request_id();
+            let call = peers.call_with_request_id(
+                request_id,
+                to,
+                Service::Store,
+                payload,
+                FORWARD_TIMEOUT,
+            );
+            encode_outcome(call.await)
         })
     }
 
-    fn span(&self, cause: RequestId) -> Span {
-        access::request_span(cause)
+    fn span(&self, request_id: RequestId) -> Span {
+        iam::request_span(request_id)
     }
 }
 
-fn behind(head: &[u8], rest: &[u8]) -> Bytes {
-    [head, rest].concat().into()
+fn with_prefix(prefix: &[u8], rest: &[u8]) -> Bytes {
+    [prefix, rest].concat().into()
 }
 
-fn pack(outcome: Result<Bytes, CallError>) -> Result<Bytes, Refusal> {
+fn encode_outcome(outcome: Result<Bytes, CallError>) -> Result<Bytes, RpcRejection> {
     match outcome {
-        Ok(answer) => Ok(behind(&[ANSWERED], &answer)),
-        Err(CallError::Unknown(why)) => Ok(behind(&[UNANSWERED], why.as_bytes())),
-        Err(CallError::Unreached(why) | CallError::Refused(why)) => Err(Refusal(why)),
+        Ok(response) => Ok(with_prefix(&[TAG_RESPONSE], &response)),
+        Err(CallError::NoResponse(reason)) => Ok(with_prefix(&[TAG_UNKNOWN], reason.as_bytes())),
+        Err(CallError::Unreachable(reason) | CallError::Rejected(reason)) => {
+            Err(RpcRejection(reason))
+        }
     }
 }
 
-fn unpack(said: &Bytes) -> Result<Bytes, CallError> {
-    if said.first() == Some(&ANSWERED) {
-        return Ok(said.slice(1..));
+fn decode_outcome(encoded: &Bytes) -> Result<Bytes, CallError> {
+    if encoded.first() == Some(&TAG_RESPONSE) {
+        return Ok(encoded.slice(1..));
     }
-    let why = String::from_utf8_lossy(said.get(1..).unwrap_or_default());
-    Err(CallError::Unknown(why.into_owned()))
+    let reason = String::from_utf8_lossy(encoded.get(1..).unwrap_or_default());
+    Err(CallError::NoResponse(reason.into_owned()))
 }
 
 #[cfg(test)]
@@ -107,12 +128,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_have_been_done_is_never_passed_on_as_refused() {
-        let unknown = CallError::Unknown("late".to_owned());
+    fn unknown_outcome_is_never_relayed_as_rejection() {
+        let unknown = CallError::NoResponse("late".to_owned());
         for outcome in [Ok(Bytes::from_static(b"done")), Err(unknown)] {
-            let heard = pack(outcome.clone()).map(|said| unpack(&said));
-            assert_eq!(heard, Ok(outcome));
+            let result = encode_outcome(outcome.clone()).map(|encoded| decode_outcome(&encoded));
+            assert_eq!(result, Ok(outcome));
         }
-        assert!(pack(Err(CallError::Unreached("cut".to_owned()))).is_err());
+        assert!(encode_outcome(Err(CallError::Unreachable("cut".to_owned()))).is_err());
     }
 }

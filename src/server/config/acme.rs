@@ -10,11 +10,11 @@ use rustls::pki_types::DnsName;
 
 use crate::config::error::Error;
 use crate::config::settings::{Setting, Settings};
-use crate::config::values::{names, url};
+use crate::config::values::{parse_http_url, parse_names};
 
 /// How a certificate is ordered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acme {
+pub struct AcmeConfig {
     /// The directory URL of the ACME server.
     pub url: String,
     /// What the certificate is for, in lower case.
@@ -23,21 +23,21 @@ pub struct Acme {
     pub challenge: ChallengeType,
     /// Whom the server's operators may write to.
     pub email: Option<String>,
-    pub(crate) binding: Option<Binding>,
+    pub(crate) binding: Option<AccountBinding>,
     /// Where account and certificate are kept.
     pub certs_dir: PathBuf,
     /// Files, and directories of files, with the authorities by whom the server may be certified.
-    pub authorities: Vec<PathBuf>,
+    pub ca_paths: Vec<PathBuf>,
 }
 
 /// An external account binding, by which commercial authorities know their customers.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Binding {
+pub(crate) struct AccountBinding {
     pub(crate) id: String,
     pub(crate) key: Vec<u8>,
 }
 
-impl fmt::Debug for Binding {
+impl fmt::Debug for AccountBinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:(secret)", self.id)
     }
@@ -47,35 +47,35 @@ pub(crate) fn read(
     settings: &Settings<'_>,
     domains: &Setting,
     certs_dir: PathBuf,
-    authorities: Vec<PathBuf>,
-) -> Result<Acme, Error> {
+    ca_paths: Vec<PathBuf>,
+) -> Result<AcmeConfig, Error> {
     let url = match settings.value("ACME_DIRECTORY") {
-        Some(setting) => setting.read(https, "a URL that begins with https://")?,
+        Some(setting) => setting.parse_with(parse_https_url, "a URL that begins with https://")?,
         None => LetsEncrypt::Production.url().to_owned(),
     };
     let challenge = match settings.value("ACME_CHALLENGE") {
-        Some(setting) => setting.read(challenge, "tls-alpn-01 or http-01")?,
+        Some(setting) => setting.parse_with(parse_challenge, "tls-alpn-01 or http-01")?,
         None => ChallengeType::TlsAlpn01,
     };
     let binding = settings.value("ACME_EAB").map(|setting| {
-        binding(&setting.value).ok_or_else(|| setting.wrong("is not KEY_ID:HMAC_KEY"))
+        parse_binding(&setting.value).ok_or_else(|| setting.error("is not KEY_ID:HMAC_KEY"))
     });
-    Ok(Acme {
+    Ok(AcmeConfig {
         url,
-        domains: domains.read(dns_names, "a list of DNS names without wildcards")?,
+        domains: domains.parse_with(parse_dns_names, "a list of DNS names without wildcards")?,
         challenge,
         email: settings.value("ACME_EMAIL").map(|setting| setting.value),
         binding: binding.transpose()?,
         certs_dir,
-        authorities,
+        ca_paths,
     })
 }
 
-fn https(text: &str) -> Option<String> {
-    (url(text)?.scheme_str() == Some("https")).then(|| text.to_owned())
+fn parse_https_url(text: &str) -> Option<String> {
+    (parse_http_url(text)?.scheme_str() == Some("https")).then(|| text.to_owned())
 }
 
-fn challenge(text: &str) -> Option<ChallengeType> {
+fn parse_challenge(text: &str) -> Option<ChallengeType> {
     match text {
         "tls-alpn-01" => Some(ChallengeType::TlsAlpn01),
         "http-01" => Some(ChallengeType::Http01),
@@ -83,16 +83,16 @@ fn challenge(text: &str) -> Option<ChallengeType> {
     }
 }
 
-fn binding(text: &str) -> Option<Binding> {
+fn parse_binding(text: &str) -> Option<AccountBinding> {
     let (id, key) = text.rsplit_once(':')?;
-    Some(Binding {
+    Some(AccountBinding {
         id: id.to_owned(),
         key: URL_SAFE_NO_PAD.decode(key.trim_end_matches('=')).ok()?,
     })
 }
 
-fn dns_names(text: &str) -> Option<Vec<String>> {
-    let names = Vec::from_iter(names(&text.to_ascii_lowercase()));
+fn parse_dns_names(text: &str) -> Option<Vec<String>> {
+    let names = Vec::from_iter(parse_names(&text.to_ascii_lowercase()));
     let is_legal = |name: &String| DnsName::try_from(name.as_str()).is_ok() && !name.ends_with('.');
     (!names.is_empty() && names.iter().all(is_legal)).then_some(names)
 }

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::acme::{self, Acme};
+use crate::config::acme::{self, AcmeConfig};
 use crate::config::error::Error;
-use crate::config::guests;
+use crate::config::identity;
 use crate::config::settings::Settings;
 use crate::config::values::Secret;
 
@@ -16,7 +16,7 @@ pub struct CertificateFiles {
     /// Its key, as PEM.
     pub private_key: PathBuf,
     /// A directory, each sub-directory of which may hold another `public.crt` and `private.key`.
-    pub others: Option<PathBuf>,
+    pub extra_certs_dir: Option<PathBuf>,
     /// The password of the keys that are encrypted.
     pub password: Option<Secret>,
 }
@@ -31,7 +31,7 @@ pub enum Tls {
     /// HTTPS with certificates that the server makes in this directory.
     Auto(PathBuf),
     /// HTTPS with a certificate from an ACME server.
-    Acme(Box<Acme>),
+    Acme(Box<AcmeConfig>),
 }
 
 /// Decides from flags, variables and which files are there. Only a whole pair counts: half of one
@@ -47,29 +47,32 @@ pub(crate) fn read(
             format!("{other:?} is not \"auto\""),
         ));
     }
-    let directories = directories(settings, certs_dir)?;
-    let home = |asker: &str| {
+    let directories = search_dirs(settings, certs_dir)?;
+    let home = |option: &str| {
         let problem = "no HOME to keep certificates in: give --certs-dir";
         let first = directories.first().cloned();
-        first.ok_or_else(|| Error::setting(asker, problem))
+        first.ok_or_else(|| Error::setting(option, problem))
     };
-    let files = files(settings, &directories)?;
+    let files = find_files(settings, &directories)?;
     match (files, settings.value("ACME_DOMAINS")) {
         (Some(files), Some(domains)) => {
             let file = files.certificate.display();
-            Err(domains.wrong(format!("set, but there is {file}: use one of them")))
+            Err(domains.error(format!("set, but there is {file}: use one of them")))
         }
         (Some(files), None) => Ok(Tls::Files(files)),
         (None, Some(domains)) => {
-            let trusted = guests::authorities(settings, certs_dir)?;
+            let trusted = identity::trusted_ca_paths(settings, certs_dir)?;
             let acme = acme::read(settings, &domains, home(&domains.name)?, trusted)?;
             Ok(Tls::Acme(Box::new(acme)))
         }
         (None, None) if mode.is_some() => Ok(Tls::Auto(home("--tls")?)),
         (None, None) => {
-            let halves = ["ACME_CHALLENGE", "ACME_DIRECTORY", "ACME_EAB", "ACME_EMAIL"];
-            let half = halves.iter().find_map(|name| settings.value(name));
-            half.map_or(Ok(Tls::Plain), |half| Err(half.alone("ACME_DOMAINS")))
+            let acme_options = ["ACME_CHALLENGE", "ACME_DIRECTORY", "ACME_EAB", "ACME_EMAIL"];
+            let orphan = acme_options.iter().find_map(|name| settings.value(name));
+            orphan.map_or(
+                Ok(Tls::Plain),
+                |orphan| Err(orphan.requires("ACME_DOMAINS")),
+            )
         }
     }
 }
@@ -77,8 +80,8 @@ pub(crate) fn read(
 /// Fails if a configured certificate directory is missing or inaccessible, so that a typo or a
 /// missing mount does not turn TLS off.
 pub(crate) fn check_directory(directory: &str) -> Result<(), Error> {
-    let entered = Path::new(directory).join(".").metadata();
-    entered.map(drop).map_err(|error| {
+    let metadata = Path::new(directory).join(".").metadata();
+    metadata.map(drop).map_err(|error| {
         let remedy = "correct --certs-dir or SARSEN_CERTS_DIR, or remove it to serve plain HTTP";
         Error::setting(
             directory,
@@ -94,22 +97,22 @@ pub(crate) fn password(settings: &Settings<'_>) -> Result<Option<Secret>, Error>
 }
 
 /// The files that are named, or else the first that are found.
-fn files(
+fn find_files(
     settings: &Settings<'_>,
     directories: &[PathBuf],
 ) -> Result<Option<CertificateFiles>, Error> {
-    let (named, password) = (settings.value("SERVER_CERT_FILE"), password(settings)?);
-    match (named, settings.value("SERVER_KEY_FILE")) {
+    let (configured, password) = (settings.value("SERVER_CERT_FILE"), password(settings)?);
+    match (configured, settings.value("SERVER_KEY_FILE")) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles {
             certificate: certificate.value.into(),
             private_key: key.value.into(),
-            others: None,
+            extra_certs_dir: None,
             password,
         })),
-        (Some(one), None) => Err(one.alone("SERVER_KEY_FILE")),
-        (None, Some(one)) => Err(one.alone("SERVER_CERT_FILE")),
+        (Some(setting), None) => Err(setting.requires("SERVER_KEY_FILE")),
+        (None, Some(setting)) => Err(setting.requires("SERVER_CERT_FILE")),
         (None, None) => {
-            let found = |directory: &PathBuf| pair(directory, password.clone()).transpose();
+            let found = |directory: &PathBuf| find_pair(directory, password.clone()).transpose();
             directories.iter().find_map(found).transpose()
         }
     }
@@ -117,41 +120,44 @@ fn files(
 
 /// The directory that was named, or the places where certificates are by default: ours, and
 /// MinIO's for those who come from there.
-fn directories(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
-    let named = settings.value("CERTS_DIR");
-    let named = match (certs_dir, named) {
+fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
+    let configured = settings.value("CERTS_DIR");
+    let configured = match (certs_dir, configured) {
         (Some(flag), _) => Some(("--certs-dir".to_owned(), flag.to_owned())),
         (None, Some(setting)) => Some((setting.name, setting.value)),
         (None, None) => None,
     };
-    if let Some((name, directory)) = named {
+    if let Some((name, directory)) = configured {
         let path = std::path::absolute(&directory);
         return Ok(vec![
             path.map_err(|error| Error::setting(name, error.to_string()))?,
         ]);
     }
-    let home = settings.plain("HOME").map(PathBuf::from);
-    let places = |home: PathBuf| vec![home.join(".sarsen/certs"), home.join(".minio/certs")];
-    Ok(home.map(places).unwrap_or_default())
+    let home = settings.unprefixed("HOME").map(PathBuf::from);
+    let defaults = |home: PathBuf| vec![home.join(".sarsen/certs"), home.join(".minio/certs")];
+    Ok(home.map(defaults).unwrap_or_default())
 }
 
 /// Where authorities are that this server trusts beside those of the system.
-pub(crate) fn authorities(
+pub(crate) fn ca_dirs(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
 ) -> Result<Vec<PathBuf>, Error> {
-    let directories = directories(settings, certs_dir)?.into_iter();
+    let directories = search_dirs(settings, certs_dir)?.into_iter();
     Ok(directories.map(|directory| directory.join("CAs")).collect())
 }
 
-fn pair(directory: &Path, password: Option<Secret>) -> Result<Option<CertificateFiles>, Error> {
+fn find_pair(
+    directory: &Path,
+    password: Option<Secret>,
+) -> Result<Option<CertificateFiles>, Error> {
     let certificate = directory.join("public.crt");
     let private_key = directory.join("private.key");
     match (certificate.exists(), private_key.exists()) {
         (true, true) => Ok(Some(CertificateFiles {
             certificate,
             private_key,
-            others: Some(directory.to_owned()),
+            extra_certs_dir: Some(directory.to_owned()),
             password,
         })),
         (false, false) => Ok(None),
@@ -182,14 +188,14 @@ mod tests {
     }
 
     #[test]
-    fn half_of_a_pair_never_ends_in_plain_http() {
+    fn incomplete_pair_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("public.crt"), "").unwrap();
-        let only = format!(
+        let expected = format!(
             "{}: holds only one of public.crt and private.key",
             dir.path().display()
         );
-        assert_eq!(read_with(&[], Some(dir.path()), None), Err(only));
+        assert_eq!(read_with(&[], Some(dir.path()), None), Err(expected));
         let error = read_with(&[("MINIO_SERVER_CERT_FILE", "/c")], None, None).unwrap_err();
         assert_eq!(
             error,
@@ -203,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_acme_that_cannot_work_stop_the_start() {
+    fn rejects_invalid_acme_settings() {
         let table = [
             ("SARSEN_ACME_DOMAINS", "*.a.example", "without wildcards"),
             ("SARSEN_ACME_DOMAINS", "10.0.0.1", "DNS names"),
@@ -224,13 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn modes_other_than_auto_are_refused() {
+    fn rejects_modes_other_than_auto() {
         assert_eq!(
             read_with(&[], None, Some("on")),
             Err("--tls: \"on\" is not \"auto\"".into())
         );
-        let homeless = Err("--tls: no HOME to keep certificates in: give --certs-dir".into());
-        assert_eq!(read_with(&[], None, Some("auto")), homeless);
+        let no_home = Err("--tls: no HOME to keep certificates in: give --certs-dir".into());
+        assert_eq!(read_with(&[], None, Some("auto")), no_home);
     }
 
     #[test]
@@ -238,21 +244,21 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().display().to_string();
         let variables = [("HOME", path.as_str())];
-        let ours = home.path().join(".sarsen/certs");
+        let sarsen_dir = home.path().join(".sarsen/certs");
         assert_eq!(read_with(&variables, None, None), Ok(Tls::Plain));
         assert_eq!(
             read_with(&variables, None, Some("auto")),
-            Ok(Tls::Auto(ours))
+            Ok(Tls::Auto(sarsen_dir))
         );
-        let theirs = home.path().join(".minio/certs");
-        std::fs::create_dir_all(&theirs).unwrap();
+        let minio_dir = home.path().join(".minio/certs");
+        std::fs::create_dir_all(&minio_dir).unwrap();
         for name in ["public.crt", "private.key"] {
-            std::fs::write(theirs.join(name), "").unwrap();
+            std::fs::write(minio_dir.join(name), "").unwrap();
         }
         let files = CertificateFiles {
-            certificate: theirs.join("public.crt"),
-            private_key: theirs.join("private.key"),
-            others: Some(theirs),
+            certificate: minio_dir.join("public.crt"),
+            private_key: minio_dir.join("private.key"),
+            extra_certs_dir: Some(minio_dir),
             password: None,
         };
         for mode in [None, Some("auto")] {
@@ -261,16 +267,16 @@ mod tests {
                 Ok(Tls::Files(files.clone()))
             );
         }
-        let named = [
+        let configured = [
             ("MINIO_SERVER_CERT_FILE", "/c"),
             ("MINIO_SERVER_KEY_FILE", "/k"),
         ];
         let pair = CertificateFiles {
             certificate: "/c".into(),
             private_key: "/k".into(),
-            others: None,
+            extra_certs_dir: None,
             password: None,
         };
-        assert_eq!(read_with(&named, None, None), Ok(Tls::Files(pair)));
+        assert_eq!(read_with(&configured, None, None), Ok(Tls::Files(pair)));
     }
 }

@@ -7,18 +7,18 @@ use rustls::pki_types::ServerName;
 
 use crate::config::certificates::password;
 use crate::config::error::Error;
-use crate::config::guests::authorities;
+use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::Settings;
 use crate::config::values::Secret;
 
 /// One run of `sarsen certs`.
 #[derive(Debug)]
-pub struct Certs {
+pub struct CertsCommand {
     pub(crate) action: CertsAction,
     /// Of the private keys that are encrypted.
     pub(crate) password: Option<Secret>,
     /// Whom a check trusts.
-    pub(crate) authorities: Vec<PathBuf>,
+    pub(crate) ca_paths: Vec<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -31,22 +31,22 @@ pub(crate) enum CertsAction {
     /// Make a key and a certificate for a node, in a directory for its --certs-dir.
     Node {
         #[command(flatten)]
-        signing: Signing,
+        signing: SigningArgs,
         /// The DNS names and IP addresses by which clients reach it; *.example.com is allowed.
-        #[arg(required = true, value_parser = host)]
+        #[arg(required = true, value_parser = parse_host)]
         names: Vec<String>,
     },
     /// Make a key and a certificate with which a client gets temporary credentials.
     Client {
         #[command(flatten)]
-        signing: Signing,
+        signing: SigningArgs,
         /// The policy of those credentials, which becomes the common name.
         policy: String,
     },
     /// Replace a certificate with a new one for the same names and key. A running node takes it up.
     Renew {
         #[command(flatten)]
-        signing: Signing,
+        signing: SigningArgs,
     },
     /// Print whom certificates are for, who issued them, and until when.
     Show {
@@ -66,7 +66,7 @@ pub(crate) enum CertsAction {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Signing {
+pub(crate) struct SigningArgs {
     /// The directory of the authority, made by `sarsen certs ca`.
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) ca: PathBuf,
@@ -77,19 +77,19 @@ pub(crate) struct Signing {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn read(action: CertsAction, settings: &Settings<'_>) -> Result<Certs, Error> {
-    let authorities = match &action {
-        CertsAction::Check { directory, .. } => authorities(settings, directory.to_str())?,
+pub(crate) fn read(action: CertsAction, settings: &Settings<'_>) -> Result<CertsCommand, Error> {
+    let ca_paths = match &action {
+        CertsAction::Check { directory, .. } => trusted_ca_paths(settings, directory.to_str())?,
         _ => Vec::new(),
     };
-    Ok(Certs {
+    Ok(CertsCommand {
         action,
         password: password(settings)?,
-        authorities,
+        ca_paths,
     })
 }
 
-fn host(text: &str) -> Result<String, &'static str> {
+fn parse_host(text: &str) -> Result<String, &'static str> {
     match ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)) {
         Ok(_) => Ok(text.to_owned()),
         Err(_) => Err("neither a DNS name nor an IP address"),

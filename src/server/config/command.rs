@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::certs::{self, Certs};
+use crate::config::certs::{self, CertsCommand};
 use crate::config::credential::{self, Credential};
 use crate::config::environment::Environment;
 use crate::config::error::Error;
-use crate::config::flags::{self, CommonFlags, Flags, LedgerFlags, Line, PoolFlags, ServerFlags};
+use crate::config::flags::{
+    self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, PoolFlags, ServerFlags,
+};
 use crate::config::nodes::{NodeAddress, Scheme};
 use crate::config::settings::{Setting, Settings};
 use crate::config::values::{Address, SecretBytes};
-use crate::config::{Config, cluster_secret, config, drives};
+use crate::config::{Config, build_config, cluster_secret, drives};
 
 /// Where orchestrators mount secrets.
 const SECRETS_DIR: &str = "/run/secrets";
@@ -25,49 +27,49 @@ pub enum Command {
     /// Serve, until told to stop.
     Serve(Box<Config>),
     /// Write a backup of the ledger to a file.
-    BackUp(Contact, PathBuf),
+    Backup(RemoteNode, PathBuf),
     /// Begin the ledger anew from a backup, on this node, which does not serve.
     Restore(Box<Config>, PathBuf, LossConsent),
     /// Begin the ledger anew from what this node knows, which does not serve.
-    Recover(Box<Config>, Recovery, LossConsent),
+    Recover(Box<Config>, RecoveryMode, LossConsent),
     /// Look after pools.
-    Pool(Contact, PoolOrder),
+    Pool(RemoteNode, PoolAction),
     /// Give up a lost pool, after stating what is lost.
     AbandonPool {
         /// The node that executes the command.
-        contact: Contact,
+        contact: RemoteNode,
         /// The pool's number.
         pool: u16,
         /// Whether to skip the confirmation prompt.
         yes: bool,
     },
     /// Look after certificates.
-    Certs(Certs),
+    Certs(CertsCommand),
 }
 
 /// Whether a recovery command may drop buckets or objects, after listing them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LossConsent {
     /// Only if the operator confirms it on a terminal.
-    Ask,
+    Prompt,
     /// Yes: `--accept-data-loss` was passed.
     Given,
 }
 
 /// How far what a node knows is believed when the ledger begins anew from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Recovery {
+pub enum RecoveryMode {
     /// All of it.
-    Plain,
+    Normal,
     /// Not in which pool an object is.
-    MissedMoves,
+    SearchBothPools,
     /// Nor which drives vote: all do, as they are.
-    TrustDrives,
+    AcceptStaleDrives,
 }
 
 /// What is to be done about pools, which are numbered from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PoolOrder {
+pub enum PoolAction {
     /// Say how they are.
     Status,
     /// Empty one.
@@ -84,7 +86,7 @@ pub enum PoolOrder {
 
 /// A running node, and the credential by which it is asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Contact {
+pub struct RemoteNode {
     /// Any node of the deployment.
     pub node: NodeAddress,
     /// Its root credential.
@@ -97,7 +99,7 @@ pub struct Contact {
     pub drives: Vec<PathBuf>,
 }
 
-impl fmt::Display for Contact {
+impl fmt::Display for RemoteNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.node.fmt(f)
     }
@@ -112,55 +114,55 @@ pub fn read(
     let settings = Settings::new(environment, Path::new(SECRETS_DIR))?;
     let consent = |accepted| match accepted {
         true => LossConsent::Given,
-        false => LossConsent::Ask,
+        false => LossConsent::Prompt,
     };
     Ok(match line {
-        Line::Server(flags) => Command::Serve(Box::new(config(&flags, &settings)?)),
-        Line::Ledger(_, LedgerFlags::Backup { node, file }) => {
-            Command::BackUp(contact(&settings, node)?, file)
+        ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &settings)?)),
+        ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
+            Command::Backup(remote_node(&settings, node)?, file)
         }
-        Line::Certs(action) => Command::Certs(certs::read(action, &settings)?),
-        Line::Pool(flags) => {
-            let (node, order) = match flags {
-                PoolFlags::Status { node } => (node, PoolOrder::Status),
-                PoolFlags::Decommission { node, pool } => (node, PoolOrder::Decommission(pool)),
-                PoolFlags::Cancel { node, pool } => (node, PoolOrder::Cancel(pool)),
-                PoolFlags::Rebalance { node } => (node, PoolOrder::Rebalance),
+        ParsedArgs::Certs(action) => Command::Certs(certs::read(action, &settings)?),
+        ParsedArgs::Pool(flags) => {
+            let (node, pool_action) = match flags {
+                PoolFlags::Status { node } => (node, PoolAction::Status),
+                PoolFlags::Decommission { node, pool } => (node, PoolAction::Decommission(pool)),
+                PoolFlags::Cancel { node, pool } => (node, PoolAction::Cancel(pool)),
+                PoolFlags::Rebalance { node } => (node, PoolAction::Rebalance),
                 PoolFlags::Abandon { node, pool, yes } => {
-                    let contact = contact(&settings, node)?;
+                    let contact = remote_node(&settings, node)?;
                     return Ok(Command::AbandonPool { contact, pool, yes });
                 }
             };
-            Command::Pool(contact(&settings, node)?, order)
+            Command::Pool(remote_node(&settings, node)?, pool_action)
         }
-        Line::Ledger(
+        ParsedArgs::ClusterState(
             common,
-            LedgerFlags::Restore {
+            ClusterStateFlags::Restore {
                 file,
                 accept_data_loss,
                 server,
             },
         ) => Command::Restore(
-            stopped(common, server, &settings)?,
+            offline_config(common, server, &settings)?,
             file,
             consent(accept_data_loss),
         ),
-        Line::Ledger(
+        ParsedArgs::ClusterState(
             common,
-            LedgerFlags::Recover {
-                trust_drives,
-                missed_moves,
+            ClusterStateFlags::Recover {
+                accept_stale_drives,
+                search_both_pools,
                 accept_data_loss,
                 server,
             },
         ) => {
-            let recovery = match (trust_drives, missed_moves) {
-                (true, _) => Recovery::TrustDrives,
-                (false, true) => Recovery::MissedMoves,
-                (false, false) => Recovery::Plain,
+            let recovery = match (accept_stale_drives, search_both_pools) {
+                (true, _) => RecoveryMode::AcceptStaleDrives,
+                (false, true) => RecoveryMode::SearchBothPools,
+                (false, false) => RecoveryMode::Normal,
             };
             Command::Recover(
-                stopped(common, server, &settings)?,
+                offline_config(common, server, &settings)?,
                 recovery,
                 consent(accept_data_loss),
             )
@@ -169,7 +171,7 @@ pub fn read(
 }
 
 /// The configuration of a node that is not started: it says less.
-fn stopped(
+fn offline_config(
     common: CommonFlags,
     server: ServerFlags,
     settings: &Settings<'_>,
@@ -180,7 +182,7 @@ fn stopped(
         server,
         ignored,
     };
-    let mut config = config(&flags, settings)?;
+    let mut config = build_config(&flags, settings)?;
     if settings.value("LOG").is_none() {
         "error".clone_into(&mut config.output.filter);
     }
@@ -188,16 +190,16 @@ fn stopped(
 }
 
 /// Who is to be asked: `node` as it was given, with the root credential of the environment.
-fn contact(settings: &Settings<'_>, node: String) -> Result<Contact, Error> {
+fn remote_node(settings: &Settings<'_>, node: String) -> Result<RemoteNode, Error> {
     let node = Setting {
         name: "NODE".to_owned(),
         value: node,
     };
-    let node = node.read(address, "HOST:PORT or a URL of a node")?;
+    let node = node.parse_with(parse_node_address, "HOST:PORT or a URL of a node")?;
     let root = credential::root(settings, false, &mut Vec::new())?;
     let missing = "not set: a running node is asked with the root credential of its deployment";
     let root = root.ok_or_else(|| Error::setting("SARSEN_ROOT_USER", missing))?;
-    Ok(Contact {
+    Ok(RemoteNode {
         drives: drives::configured_paths(settings, node.port),
         node,
         root,
@@ -206,7 +208,7 @@ fn contact(settings: &Settings<'_>, node: String) -> Result<Contact, Error> {
     })
 }
 
-fn address(text: &str) -> Option<NodeAddress> {
+fn parse_node_address(text: &str) -> Option<NodeAddress> {
     let (scheme, authority) = match text.split_once("://") {
         None => (Scheme::Http, text),
         Some(("http", rest)) => (Scheme::Http, rest),
@@ -232,7 +234,7 @@ mod tests {
         ("MINIO_ROOT_PASSWORD", "12345678"),
     ];
 
-    fn back_up(node: &str, variables: &[(&str, &str)]) -> Result<Command, String> {
+    fn parse_backup(node: &str, variables: &[(&str, &str)]) -> Result<Command, String> {
         let variables = variables.iter();
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let variables: BTreeMap<String, String> = variables.collect();
@@ -241,29 +243,29 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_named_by_its_number() {
-        let order = |line: &str| {
+    fn parses_pool_commands() {
+        let pool_action = |line: &str| {
             let variables = ROOT.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let line = line.split(' ').map(OsString::from);
             match read(line, &BTreeMap::from(variables)) {
-                Ok(Command::Pool(contact, order)) => (contact.to_string(), order),
+                Ok(Command::Pool(contact, pool_action)) => (contact.to_string(), pool_action),
                 other => panic!("{other:?}"),
             }
         };
         let table = [
-            ("status a:1", PoolOrder::Status),
-            ("decommission a:1 1", PoolOrder::Decommission(1)),
-            ("cancel a:1 0", PoolOrder::Cancel(0)),
-            ("rebalance a:1", PoolOrder::Rebalance),
+            ("status a:1", PoolAction::Status),
+            ("decommission a:1 1", PoolAction::Decommission(1)),
+            ("cancel a:1 0", PoolAction::Cancel(0)),
+            ("rebalance a:1", PoolAction::Rebalance),
         ];
         for (line, expected) in table {
-            let order = order(&format!("sarsen pool {line}"));
-            assert_eq!(order, ("a:1".to_owned(), expected), "{line}");
+            let pool_action = pool_action(&format!("sarsen pool {line}"));
+            assert_eq!(pool_action, ("a:1".to_owned(), expected), "{line}");
         }
     }
 
     #[test]
-    fn a_node_is_asked_by_its_address_and_the_root_credential() {
+    fn remote_command_needs_address_and_root_credential() {
         for bad in [
             "",
             ":9000",
@@ -273,23 +275,23 @@ mod tests {
             "http://a:1/d",
             "a b:1",
         ] {
-            let told = back_up(bad, &ROOT).unwrap_err();
+            let error = parse_backup(bad, &ROOT).unwrap_err();
             let expected = format!("NODE: {bad:?} is not HOST:PORT or a URL of a node");
-            assert_eq!(told, expected);
+            assert_eq!(error, expected);
         }
         assert_eq!(
-            back_up("a:1", &[]).unwrap_err(),
+            parse_backup("a:1", &[]).unwrap_err(),
             "SARSEN_ROOT_USER: not set: a running node is asked with the root credential of its deployment"
         );
-        for (node, shown) in [
+        for (node, formatted) in [
             ("a:1", "a:1"),
             ("https://a:1/", "a:1"),
             ("http://[::1]:2", "[::1]:2"),
         ] {
-            let Ok(Command::BackUp(contact, file)) = back_up(node, &ROOT) else {
+            let Ok(Command::Backup(contact, file)) = parse_backup(node, &ROOT) else {
                 panic!("{node} is a node");
             };
-            assert_eq!(contact.to_string(), shown);
+            assert_eq!(contact.to_string(), formatted);
             assert_eq!(contact.root.access_key, "ann");
             assert_eq!(file, Path::new("to"));
         }

@@ -1,6 +1,6 @@
 //! The root credential as the environment gives it.
 
-use ledger::{KNOWN_TO_ALL, weakness};
+use cluster_state::{MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
 
 use crate::config::error::Error;
 use crate::config::settings::{Setting, Settings};
@@ -25,38 +25,38 @@ pub(crate) fn root(
     dev: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Credential>, Error> {
-    let given = match pair(settings, "ROOT_USER", "ROOT_PASSWORD")? {
+    let given = match read_pair(settings, "ROOT_USER", "ROOT_PASSWORD")? {
         Some(pair) => Some(pair),
         None => {
-            let old = pair(settings, "ACCESS_KEY", "SECRET_KEY")?;
+            let old = read_pair(settings, "ACCESS_KEY", "SECRET_KEY")?;
             if let Some((user, secret)) = &old {
                 let names = format!("{} and {}", user.name, secret.name);
                 warnings.push(format!(
                     "{names} are deprecated: use {} and {}",
-                    user.beside("ROOT_USER"),
-                    secret.beside("ROOT_PASSWORD")
+                    user.sibling_name("ROOT_USER"),
+                    secret.sibling_name("ROOT_PASSWORD")
                 ));
             }
             old
         }
     };
     let credential = match given {
-        Some((user, secret)) => Some(checked(&user, &secret)?),
+        Some((user, secret)) => Some(validate(&user, &secret)?),
         None if dev => {
-            let access_key = KNOWN_TO_ALL.to_owned();
+            let access_key = MINIO_DEFAULT_CREDENTIAL.to_owned();
             Some(Credential {
                 access_key,
-                secret_key: Secret::new(KNOWN_TO_ALL),
+                secret_key: Secret::new(MINIO_DEFAULT_CREDENTIAL),
             })
         }
         None => None,
     };
     let secret = credential.as_ref().map(|root| root.secret_key.expose());
-    warnings.extend(secret.and_then(weakness));
+    warnings.extend(secret.and_then(weak_password_warning));
     Ok(credential)
 }
 
-fn pair(
+fn read_pair(
     settings: &Settings<'_>,
     user: &str,
     secret: &str,
@@ -67,19 +67,19 @@ fn pair(
     ) {
         (Some(user), Some(secret)) => Ok(Some((user, secret))),
         (None, None) => Ok(None),
-        (Some(one), None) => Err(one.alone(secret)),
-        (None, Some(one)) => Err(one.alone(user)),
+        (Some(setting), None) => Err(setting.requires(secret)),
+        (None, Some(setting)) => Err(setting.requires(user)),
     }
 }
 
-fn checked(user: &Setting, secret: &Setting) -> Result<Credential, Error> {
+fn validate(user: &Setting, secret: &Setting) -> Result<Credential, Error> {
     let illegal = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '=' | ',' | '/');
     if user.value.chars().count() < ACCESS_KEY_LEN_MIN || user.value.contains(illegal) {
         let rule = "at least 3 characters, without blanks, '=', ',' and '/'";
-        return Err(user.wrong(format!("a root user has {rule}")));
+        return Err(user.error(format!("a root user has {rule}")));
     }
     if secret.value.chars().count() < SECRET_KEY_LEN_MIN {
-        return Err(secret.wrong("a root password has at least 8 characters"));
+        return Err(secret.error("a root password has at least 8 characters"));
     }
     Ok(Credential {
         access_key: user.value.clone(),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn half_or_weak_credentials_stop_the_start() {
+    fn rejects_incomplete_or_short_credentials() {
         let rule = "a root user has at least 3 characters, without blanks, '=', ',' and '/'";
         let table = [
             (
@@ -189,13 +189,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_the_well_known_password_without_asking_nor_without_a_warning() {
+    fn default_password_is_opt_in_and_warns() {
         assert_eq!(read(&[], false), (Ok(None), vec![]));
-        let asked = [
+        let explicit = [
             ("MINIO_ROOT_USER", "minioadmin"),
             ("MINIO_ROOT_PASSWORD", "minioadmin"),
         ];
-        for (variables, dev) in [(&[][..], true), (&asked[..], false)] {
+        for (variables, dev) in [(&[][..], true), (&explicit[..], false)] {
             let (root, warnings) = read(variables, dev);
             assert_eq!(root, credential("minioadmin", "minioadmin"));
             assert!(warnings[0].contains("EVERYBODY KNOWS"));

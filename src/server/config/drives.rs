@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use placement::{Classes, Parity, drives_per_node, pools};
+use placement::{Parity, StorageClasses, drives_per_node, parse_pools};
 use types::NodeId;
 
 use crate::config::certificates::Tls;
@@ -16,11 +16,11 @@ pub struct Pool {
     /// Its number: from 0 in the order of the arguments, unless it was given another one before.
     pub number: u16,
     /// The arguments that name it, as they were given.
-    pub named: String,
+    pub args: String,
     /// The sets in order; each names its drives in order.
     pub sets: Vec<Vec<Endpoint>>,
     /// The parity of each storage class on sets of this size.
-    pub classes: Classes,
+    pub classes: StorageClasses,
 }
 
 /// All drives, and who has them.
@@ -40,22 +40,27 @@ pub(crate) fn read(
     tls: &Tls,
     warnings: &mut Vec<String>,
 ) -> Result<Drives, Error> {
-    let arguments = arguments_of(settings, arguments, warnings);
-    check_alike(&arguments)?;
+    let arguments = effective_arguments(settings, arguments, warnings);
+    check_not_mixed(&arguments)?;
     let set_drives = settings.value("ERASURE_SET_DRIVE_COUNT");
-    let number = |setting: Setting| setting.read(|text| text.parse().ok(), "a number of drives");
-    let pools = pools(&arguments, set_drives.map(number).transpose()?)?;
+    let number =
+        |setting: Setting| setting.parse_with(|text| text.parse().ok(), "a number of drives");
+    let pools = parse_pools(&arguments, set_drives.map(number).transpose()?)?;
     let (standard, reduced) = parities(settings)?;
     let mut nodes = Nodes::default();
-    let mut endpoint = |drive: &String| endpoint(drive, &mut nodes, port);
+    let mut endpoint = |drive: &String| parse_endpoint(drive, &mut nodes, port);
     let pools = (0..).zip(pools).map(|(number, pool)| {
         let set = |set: &Vec<String>| set.iter().map(&mut endpoint).collect();
         let sets = pool.sets.iter().map(set).collect::<Result<Vec<_>, _>>()?;
-        let classes =
-            Classes::spread(pool.set_drives(), node_drives_max(&sets), standard, reduced)?;
+        let classes = StorageClasses::for_node_layout(
+            pool.set_drives(),
+            node_drives_max(&sets),
+            standard,
+            reduced,
+        )?;
         Ok(Pool {
             number,
-            named: pool.named,
+            args: pool.arguments,
             sets,
             classes,
         })
@@ -63,19 +68,19 @@ pub(crate) fn read(
     let pools: Vec<Pool> = pools.collect::<Result<_, Error>>()?;
     let nodes = nodes.into_addresses();
     check_scheme(&nodes, tls)?;
-    check_apart(&pools, &nodes)?;
-    warnings.extend(shared(&pools, &nodes));
-    warnings.extend(hanging(&pools, &nodes));
+    check_not_nested(&pools, &nodes)?;
+    warnings.extend(shared_directory_warning(&pools, &nodes));
+    warnings.extend(single_node_dependency_warning(&pools, &nodes));
     Ok(Drives { pools, nodes })
 }
 
 /// Returns the distinct paths of the drives that the environment names, on whichever node.
 pub(super) fn configured_paths(settings: &Settings<'_>, port: u16) -> Vec<PathBuf> {
-    let arguments = arguments_of(settings, &[], &mut Vec::new());
-    let pools = pools(&arguments, None).unwrap_or_default();
+    let arguments = effective_arguments(settings, &[], &mut Vec::new());
+    let pools = parse_pools(&arguments, None).unwrap_or_default();
     let mut nodes = Nodes::default();
     let drives = pools.iter().flat_map(|pool| pool.sets.iter().flatten());
-    let endpoints = drives.filter_map(|drive| endpoint(drive, &mut nodes, port).ok());
+    let endpoints = drives.filter_map(|drive| parse_endpoint(drive, &mut nodes, port).ok());
     let mut paths: Vec<PathBuf> = endpoints.map(|endpoint| endpoint.path).collect();
     paths.sort();
     paths.dedup();
@@ -95,7 +100,7 @@ pub(super) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Optio
             .value
             .parse()
             .map(Some)
-            .map_err(|error: placement::Error| setting.wrong(error.to_string())),
+            .map_err(|error: placement::Error| setting.error(error.to_string())),
         None => Ok(None),
     };
     Ok((
@@ -104,27 +109,27 @@ pub(super) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Optio
     ))
 }
 
-fn arguments_of(
+fn effective_arguments(
     settings: &Settings<'_>,
     arguments: &[String],
     warnings: &mut Vec<String>,
 ) -> Vec<String> {
     let names = ["ARGS", "VOLUMES", "ENDPOINTS"];
-    let Some(named) = names.into_iter().find_map(|name| settings.value(name)) else {
+    let Some(setting) = names.into_iter().find_map(|name| settings.value(name)) else {
         return arguments.to_vec();
     };
-    let drives = named.value.split_whitespace().map(str::to_owned);
+    let drives = setting.value.split_whitespace().map(str::to_owned);
     let drives: Vec<String> = drives.take_while(|word| !word.starts_with('#')).collect();
     // MinIO's unit for systemd gives them in both places.
     if !arguments.is_empty() && arguments != drives {
-        let name = &named.name;
+        let name = &setting.name;
         warnings.push(format!("{name} replaces the drives of the command line"));
     }
     drives
 }
 
 /// Directories alone, or URLs alone: all nodes are told the same, and a directory is on each.
-fn check_alike(arguments: &[String]) -> Result<(), Error> {
+fn check_not_mixed(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.iter().find(|argument| lacks_scheme(argument)) {
         let problem =
             "missing scheme: start a URL with http:// or https://, or a local directory with ./";
@@ -149,7 +154,7 @@ fn lacks_scheme(argument: &str) -> bool {
     }
     let (host, path) = argument.split_once('/').unwrap_or((argument, ""));
     let is_absent = || {
-        pools(&[host.to_owned()], None).is_ok_and(|pools| {
+        parse_pools(&[host.to_owned()], None).is_ok_and(|pools| {
             let mut names = pools.iter().flat_map(|pool| &pool.sets).flatten();
             !names.any(|name| Path::new(name).exists())
         })
@@ -157,32 +162,32 @@ fn lacks_scheme(argument: &str) -> bool {
     host.contains(':') || (host.contains('.') && !path.is_empty() && is_absent())
 }
 
-fn endpoint(drive: &str, nodes: &mut Nodes, port: u16) -> Result<Endpoint, Error> {
+fn parse_endpoint(drive: &str, nodes: &mut Nodes, port: u16) -> Result<Endpoint, Error> {
     if !is_url(drive) {
-        let path = directory(drive, drive)?;
+        let path = normalize_path(drive, drive)?;
         return Ok(Endpoint {
             node: NodeId::new(1),
             path,
         });
     }
-    let (node, path) = nodes.read(drive, port)?;
-    let path = directory(drive, &path)?;
+    let (node, path) = nodes.add_url(drive, port)?;
+    let path = normalize_path(drive, &path)?;
     Ok(Endpoint { node, path })
 }
 
 /// An absolute path without `.` and `..`, so that one directory has one name.
-fn directory(argument: &str, path: &str) -> Result<PathBuf, Error> {
-    let wrong = |problem: &str| Error::setting(argument, problem);
+fn normalize_path(argument: &str, path: &str) -> Result<PathBuf, Error> {
+    let invalid = |problem: &str| Error::setting(argument, problem);
     if path.contains('\0') {
-        return Err(wrong("a path holds no NUL byte"));
+        return Err(invalid("a path holds no NUL byte"));
     }
-    let path = std::path::absolute(path).map_err(|error| wrong(&error.to_string()))?;
+    let path = std::path::absolute(path).map_err(|error| invalid(&error.to_string()))?;
     if path.components().any(|part| part == Component::ParentDir) {
-        return Err(wrong("a drive's path has no `..`"));
+        return Err(invalid("a drive's path has no `..`"));
     }
     let path: PathBuf = path.components().collect();
     if path == Path::new("/") {
-        return Err(wrong("the root of the file system cannot be a drive"));
+        return Err(invalid("the root of the file system cannot be a drive"));
     }
     Ok(path)
 }
@@ -207,7 +212,7 @@ fn check_scheme(nodes: &[NodeAddress], tls: &Tls) -> Result<(), Error> {
 }
 
 /// A drive as its owner named it, or nearly so.
-fn name(endpoint: &Endpoint, nodes: &[NodeAddress]) -> String {
+fn display_name(endpoint: &Endpoint, nodes: &[NodeAddress]) -> String {
     let path = endpoint.path.display();
     let mut numbered = (1..).map(NodeId::new).zip(nodes);
     match numbered.find(|(number, _)| *number == endpoint.node) {
@@ -222,7 +227,7 @@ fn endpoints(pools: &[Pool]) -> Vec<&Endpoint> {
 }
 
 /// No drive lies in another one: they would share a disk, and one would hold foreign files.
-fn check_apart(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
+fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
     let mut endpoints = endpoints(pools);
     // Paths compare by components, so what lies in a directory follows it directly.
     endpoints.sort_unstable();
@@ -236,7 +241,7 @@ fn check_apart(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
             } else {
                 format!("lies in another drive, {}", outer.path.display())
             };
-            return Err(Error::setting(name(inner, nodes), problem));
+            return Err(Error::setting(display_name(inner, nodes), problem));
         }
     }
     Ok(())
@@ -244,7 +249,7 @@ fn check_apart(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
 
 /// Warns of a directory that two nodes of one host have. In containers each has its own, and
 /// without them neither could use it.
-fn shared(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
+fn shared_directory_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
     let host = |endpoint: &Endpoint| {
         let at = usize::try_from(endpoint.node.as_u64())
             .ok()?
@@ -259,28 +264,28 @@ fn shared(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
     hosts.windows(2).find_map(|pair| match pair {
         [one, other] if (one.0, one.1) == (other.0, other.1) => Some(format!(
             "{} and {} are one directory, unless each node runs in a container of its own",
-            name(one.2, nodes),
-            name(other.2, nodes)
+            display_name(one.2, nodes),
+            display_name(other.2, nodes)
         )),
         _ => None,
     })
 }
 
 /// Warns of a set that cannot be read while one node is away.
-fn hanging(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
+fn single_node_dependency_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
     let numbered = (1..).map(NodeId::new).zip(nodes);
     let mut pairs = numbered.flat_map(|node| pools.iter().map(move |pool| (node, pool)));
     pairs.find_map(|((node, address), pool)| {
         let geometry = pool.classes.standard;
         let needed = geometry.read_quorum().max(geometry.data());
-        let own = |set: &&Vec<Endpoint>| set.iter().filter(|drive| drive.node == node).count();
-        let set = pool.sets.iter().find(|set| set.len() - own(set) < needed);
+        let count_on_node = |set: &&Vec<Endpoint>| set.iter().filter(|drive| drive.node == node).count();
+        let set = pool.sets.iter().find(|set| set.len() - count_on_node(set) < needed);
         set.filter(|_| nodes.len() > 1).map(|set| {
             format!(
                 "without {address} nothing in pool {} can be read: it has {} of the {} drives of a set, \
                  which needs {needed}",
- pool.named,
-                own(&set),
+ pool.args,
+                count_on_node(&set),
                 set.len()
             )
         })
@@ -316,13 +321,13 @@ mod tests {
 
     /// The pools as `node:path`, set by set.
     fn layout(drives: &Drives) -> Vec<Vec<String>> {
-        let shown = |at: &Endpoint| format!("{}:{}", at.node, at.path.display());
-        let set = |set: &Vec<Endpoint>| set.iter().map(shown).collect();
+        let format_endpoint = |at: &Endpoint| format!("{}:{}", at.node, at.path.display());
+        let set = |set: &Vec<Endpoint>| set.iter().map(format_endpoint).collect();
         let sets = drives.pools.iter().flat_map(|pool| &pool.sets);
         sets.map(set).collect()
     }
 
-    fn here(paths: &[&str]) -> Vec<Endpoint> {
+    fn local_endpoints(paths: &[&str]) -> Vec<Endpoint> {
         let endpoint = |path: &&str| Endpoint {
             node: NodeId::new(1),
             path: path.into(),
@@ -354,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_that_cannot_be_are_refused_in_one_line() {
+    fn rejects_invalid_drive_urls() {
         let auto = Tls::Auto("/certs".into());
         let table = [
             (
@@ -409,13 +414,13 @@ mod tests {
             ),
         ];
         for (line, tls, message) in table {
-            let refused = read_drives(line, &[], tls).map(|(drives, _)| drives.nodes);
-            assert_eq!(refused, Err(message.to_owned()), "{line}");
+            let result = read_drives(line, &[], tls).map(|(drives, _)| drives.nodes);
+            assert_eq!(result, Err(message.to_owned()), "{line}");
         }
     }
 
     #[test]
-    fn urls_name_nodes_in_the_order_of_their_drives() {
+    fn nodes_are_numbered_in_argument_order() {
         let (drives, warnings) =
             read_drives("http://node{1...4}:9000/data{1...4}", &[], &Tls::Plain).unwrap();
         let nodes: Vec<String> = drives.nodes.iter().map(ToString::to_string).collect();
@@ -437,16 +442,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_that_hangs_on_one_node_is_told() {
+    fn warns_if_pool_depends_on_one_node() {
         let warnings = |line| read_drives(line, &[], &Tls::Plain).unwrap().1;
-        let told = "without b:9000 nothing in pool http://b/d{1...4} can be read: it has 4 of the 4 drives of a set, which needs 2";
+        let expected = "without b:9000 nothing in pool http://b/d{1...4} can be read: it has 4 of the 4 drives of a set, which needs 2";
         let pools = "http://n{1...4}/d{1...4} http://b/d{1...4}";
-        assert_eq!(warnings(pools), [told]);
+        assert_eq!(warnings(pools), [expected]);
         assert_eq!(warnings("http://n{1...4}/d{1...4}"), [""; 0]);
     }
 
     #[test]
-    fn ports_of_one_host_are_nodes_and_should_have_directories_of_their_own() {
+    fn warns_if_nodes_on_one_host_share_a_path() {
         let line = "http://127.0.0.1:{9001...9004}/tmp/d{1...4}";
         let (drives, warnings) = read_drives(line, &[], &Tls::Plain).unwrap();
         assert_eq!(drives.nodes.len(), 4);
@@ -469,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn drives_that_cannot_be_are_refused_in_one_line() {
+    fn rejects_invalid_drive_arguments() {
         let table = [
             ("", "no drives: name at least one directory"),
             (
@@ -523,7 +528,10 @@ mod tests {
         let both = read_line("/d{1...4}", &[("MINIO_VOLUMES", "/d{1...4}")]);
         assert_eq!(both.unwrap().1, [""; 0], "as in MinIO's unit");
         assert_eq!(pools.len(), 2);
-        assert_eq!(pools[0].sets, [here(&["/d1", "/d2", "/d3", "/d4"])]);
+        assert_eq!(
+            pools[0].sets,
+            [local_endpoints(&["/d1", "/d2", "/d3", "/d4"])]
+        );
         assert_eq!(
             (
                 pools[0].classes.standard.parity(),
@@ -533,7 +541,7 @@ mod tests {
         );
         let (pools, _) =
             read_line("", &[("MINIO_ARGS", "/a # mine"), ("MINIO_VOLUMES", "/b")]).unwrap();
-        assert_eq!(pools[0].sets, [here(&["/a"])]);
+        assert_eq!(pools[0].sets, [local_endpoints(&["/a"])]);
     }
 
     #[test]

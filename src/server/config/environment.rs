@@ -39,24 +39,24 @@ impl Environment for BTreeMap<String, String> {
 
 /// Variables of a file over those of another source.
 pub(crate) struct Layered<'a> {
-    pub(crate) over: BTreeMap<String, String>,
-    pub(crate) under: &'a dyn Environment,
+    pub(crate) overrides: BTreeMap<String, String>,
+    pub(crate) base: &'a dyn Environment,
 }
 
 impl Environment for Layered<'_> {
     fn variable(&self, name: &str) -> Option<String> {
-        self.over
+        self.overrides
             .get(name)
             .cloned()
-            .or_else(|| self.under.variable(name))
+            .or_else(|| self.base.variable(name))
     }
 
     fn names(&self) -> Vec<String> {
-        let mut names = self.under.names();
+        let mut names = self.base.names();
         names.extend(
-            self.over
+            self.overrides
                 .keys()
-                .filter(|name| self.under.variable(name).is_none())
+                .filter(|name| self.base.variable(name).is_none())
                 .cloned(),
         );
         names
@@ -102,14 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_line_of_a_file_is_named() {
+    fn reports_number_of_invalid_line() {
         for (text, line) in [("A=1\nB\n", 2), ("=1", 1), ("\n# c\nA B=1", 3)] {
             assert_eq!(parse_file(text), Err(line), "{text}");
         }
     }
 
     #[test]
-    fn files_are_read_as_shells_write_them() {
+    fn parses_shell_style_files() {
         let text = "# comment\n\nA=1\nexport B=\"two words\"\r\nC='a=b'\n  D = \nE=\"\n";
         assert_eq!(parse_file(text), Err(6), "a name has no blank");
         let variables = parse_file(&text.replace("D = ", "D=")).unwrap();
@@ -129,20 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_may_follow_quotes_alone() {
+    fn trailing_comment_requires_quoted_value() {
         let variables = parse_file("A=\"/data\" # \"mine\"\nB='a # b'\nC=a #b").unwrap();
         assert!(variables.values().eq(["/data", "a # b", "a #b"]));
     }
 
     #[test]
-    fn a_layer_hides_what_is_under_it_once() {
-        let under = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
-        let over = parse_file("A=2\nB=3").unwrap();
-        let both = Layered {
-            over,
-            under: &under,
+    fn override_shadows_base_variable() {
+        let base = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
+        let overrides = parse_file("A=2\nB=3").unwrap();
+        let layered = Layered {
+            overrides,
+            base: &base,
         };
-        assert_eq!(both.variable("A").as_deref(), Some("2"));
-        assert_eq!(both.names(), ["A", "B"]);
+        assert_eq!(layered.variable("A").as_deref(), Some("2"));
+        assert_eq!(layered.names(), ["A", "B"]);
     }
 }

@@ -49,7 +49,7 @@ enum Command {
     Server(ServerFlags),
     /// Look after the ledger, which knows the buckets, their settings and the credentials.
     #[command(subcommand)]
-    Ledger(LedgerFlags),
+    ClusterState(ClusterStateFlags),
     /// Look after the pools of drives, while the nodes serve.
     ///
     /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. A pool is added by naming it
@@ -106,7 +106,7 @@ pub(crate) enum PoolFlags {
 
 /// Commands for the ledger.
 #[derive(Debug, Subcommand)]
-pub(crate) enum LedgerFlags {
+pub(crate) enum ClusterStateFlags {
     /// Write a backup of the ledger to a file, while the nodes serve.
     ///
     /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. The file opens only with the
@@ -139,11 +139,11 @@ pub(crate) enum LedgerFlags {
         /// Have the drives of all nodes vote as they are, though they forgot something: for when so many did that none can be
         /// rebuilt, as with copies that were made while nodes ran. All nodes must be stopped. What only some drives know may be lost.
         #[arg(long)]
-        trust_drives: bool,
+        accept_stale_drives: bool,
         /// Look for each object in both of two pools: for when objects moved between them while this node was away. Both pools
         /// must be readable then.
         #[arg(long, conflicts_with = "trust_drives")]
-        missed_moves: bool,
+        search_both_pools: bool,
         /// Drop the listed buckets and objects without asking, if some cannot be recovered.
         #[arg(long, visible_alias = "yes")]
         accept_data_loss: bool,
@@ -211,7 +211,7 @@ pub(crate) struct ServerFlags {
 }
 
 /// Flags of `minio server` that tune what Sarsen has no knob for: taken, and warned about.
-const TUNING: [&str; 11] = [
+const IGNORED_FLAGS: [&str; 11] = [
     "conn-user-timeout",
     "crossdomain-xml",
     "dns-cache-ttl",
@@ -225,13 +225,13 @@ const TUNING: [&str; 11] = [
     "send-buf-size",
 ];
 /// The same, without a value.
-const TUNING_SWITCHES: [&str; 3] = ["compat", "log-compress", "no-compat"];
+const IGNORED_SWITCHES: [&str; 3] = ["compat", "log-compress", "no-compat"];
 
 /// The command line taken apart.
 #[derive(Debug)]
-pub(crate) enum Line {
+pub(crate) enum ParsedArgs {
     Server(Flags),
-    Ledger(CommonFlags, LedgerFlags),
+    ClusterState(CommonFlags, ClusterStateFlags),
     Certs(CertsAction),
     Pool(PoolFlags),
 }
@@ -246,14 +246,14 @@ pub(crate) struct Flags {
 }
 
 /// Reads the arguments, the program's name first.
-pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Line, Error> {
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedArgs, Error> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.len() < 2 {
         return Err(Error::Usage(
             "no command: try `sarsen server DIR...` or `sarsen --help`".into(),
         ));
     }
-    let wrong = |error: clap::Error| match error.kind() {
+    let map_error = |error: clap::Error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             Error::Help(format!("{}\n", error.to_string().trim_end()))
         }
@@ -264,37 +264,37 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Lin
     };
     let client = format!(
         "Commands of the client, for this server and any other that speaks S3:\n{}",
-        client::words()
+        cli::command_summary()
     );
-    let grammar = CommandLine::command()
-        .mut_subcommand("server", with_tuning)
+    let parser = CommandLine::command()
+        .mut_subcommand("server", with_ignored_flags)
         .after_help(client);
-    let matches = grammar.try_get_matches_from(arguments).map_err(wrong)?;
-    let given = |name: &&str| {
+    let matches = parser.try_get_matches_from(arguments).map_err(map_error)?;
+    let is_present = |name: &&str| {
         let server = matches.subcommand_matches("server");
         server.and_then(|server| server.value_source(name)) == Some(ValueSource::CommandLine)
     };
-    let tuning = TUNING.into_iter().chain(TUNING_SWITCHES);
-    let ignored = tuning.filter(given).collect();
-    let line = CommandLine::from_arg_matches(&matches).map_err(wrong)?;
+    let ignorable = IGNORED_FLAGS.into_iter().chain(IGNORED_SWITCHES);
+    let ignored = ignorable.filter(is_present).collect();
+    let line = CommandLine::from_arg_matches(&matches).map_err(map_error)?;
     Ok(match line.command {
-        Command::Server(server) => Line::Server(Flags {
+        Command::Server(server) => ParsedArgs::Server(Flags {
             common: line.common,
             server,
             ignored,
         }),
-        Command::Ledger(flags) => Line::Ledger(line.common, flags),
-        Command::Pool(flags) => Line::Pool(flags),
-        Command::Certs(action) => Line::Certs(action),
+        Command::ClusterState(flags) => ParsedArgs::ClusterState(line.common, flags),
+        Command::Pool(flags) => ParsedArgs::Pool(flags),
+        Command::Certs(action) => ParsedArgs::Certs(action),
     })
 }
 
-fn with_tuning(server: clap::Command) -> clap::Command {
+fn with_ignored_flags(server: clap::Command) -> clap::Command {
     let hidden = |name: &'static str| Arg::new(name).long(name).hide(true);
     let switch = |name| hidden(name).action(ArgAction::SetTrue);
     server
-        .args(TUNING.map(hidden))
-        .args(TUNING_SWITCHES.map(switch))
+        .args(IGNORED_FLAGS.map(hidden))
+        .args(IGNORED_SWITCHES.map(switch))
 }
 
 /// The first paragraph, and what was meant, if there is a guess.
@@ -314,19 +314,19 @@ mod tests {
 
     fn read(line: &str) -> Result<Flags, Error> {
         match parse(line.split_whitespace().map(OsString::from))? {
-            Line::Server(flags) => Ok(flags),
+            ParsedArgs::Server(flags) => Ok(flags),
             _ => panic!("{line} is no server"),
         }
     }
 
     #[test]
-    fn the_grammar_is_sound() {
-        let grammar = CommandLine::command().mut_subcommand("server", with_tuning);
-        grammar.debug_assert();
+    fn clap_definition_is_valid() {
+        let parser = CommandLine::command().mut_subcommand("server", with_ignored_flags);
+        parser.debug_assert();
     }
 
     #[test]
-    fn what_is_no_command_line_is_refused_in_one_line() {
+    fn usage_errors_are_one_line() {
         let table = [
             (
                 "sarsen",
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn help_is_no_failure() {
+    fn help_exits_with_zero() {
         for line in [
             "sarsen --help",
             "sarsen help",
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_tune_what_is_not_tuned_are_taken_and_told() {
+    fn ignored_minio_flags_are_accepted_and_reported() {
         let flags = read("sarsen server --memlimit 8GB /d --no-compat --log-dir=/x").unwrap();
         assert_eq!(flags.ignored, ["log-dir", "memlimit", "no-compat"]);
         assert_eq!(flags.server.drives, ["/d"]);
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn common_flags_stand_anywhere() {
+    fn common_flags_are_accepted_in_any_position() {
         let table = [
             "sarsen --json -S /c server --address :1 /a /b",
             "sarsen server /a --json --certs-dir /c /b --address :1",

@@ -1,6 +1,6 @@
 //! Key servers, as `docs/security/key-servers.md` describes their variables.
 
-mod family;
+mod vendor_vars;
 
 use std::fs;
 
@@ -11,9 +11,9 @@ use kms::{
 };
 
 use crate::config::error::Error;
-use crate::config::guests::authorities;
+use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::{Setting, Settings};
-use family::{Family, base_url, path, token_file, url_or};
+use vendor_vars::{VendorVars, base_url, path, token_file, url_or};
 
 /// Where a machine of any of the three clouds finds its metadata service.
 const METADATA_URL: &str = "http://169.254.169.254";
@@ -24,7 +24,7 @@ struct Vendor {
     prefix: &'static str,
     /// Its variables beside [`COMMON`].
     names: &'static str,
-    read: fn(&Family<'_>) -> Result<Vec<ServerConfig>, Error>,
+    read: fn(&VendorVars<'_>) -> Result<Vec<ServerConfig>, Error>,
 }
 
 const COMMON: &str = "ENDPOINT KEY_NAME CAPATH CERT_FILE KEY_FILE KEY_PASSWORD KEY_PASSWORD_FILE";
@@ -66,7 +66,7 @@ impl Vendor {
 }
 
 /// Whether a variable is one of these.
-pub(super) fn reads(name: &str) -> bool {
+pub(super) fn is_known_variable(name: &str) -> bool {
     VENDORS
         .iter()
         .flat_map(Vendor::variables)
@@ -82,14 +82,16 @@ pub(super) fn read(
     let mut servers = Vec::new();
     for vendor in &VENDORS {
         let mut set = vendor.variables().filter_map(|name| settings.value(&name));
-        if let Some(first) = set.find(|one| !settings.is_unmounted(&one.name, &one.value)) {
-            let family = Family {
+        if let Some(first_set) =
+            set.find(|setting| !settings.is_unmounted(&setting.name, &setting.value))
+        {
+            let vars = VendorVars {
                 settings,
                 prefix: vendor.prefix,
-                first,
-                authorities: authorities(settings, certs_dir)?,
+                first_set,
+                ca_paths: trusted_ca_paths(settings, certs_dir)?,
             };
-            servers.extend((vendor.read)(&family)?);
+            servers.extend((vendor.read)(&vars)?);
         }
     }
     let endpoints = servers.iter().flat_map(|server| &server.endpoints);
@@ -101,129 +103,130 @@ pub(super) fn read(
     Ok(servers)
 }
 
-fn vault(family: &Family<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let (endpoints, login) = (family.endpoints()?, vault_login(family)?);
+fn vault(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+    let (endpoints, login) = (vars.endpoints()?, vault_login(vars)?);
     let config = |mount| VaultConfig {
-        namespace: family.value("NAMESPACE").map(|setting| setting.value),
+        namespace: vars.value("NAMESPACE").map(|setting| setting.value),
         mount,
         login: login.clone(),
     };
     let server = |engine: String| {
         let service = match engine.as_str() {
             "transit" => {
-                Service::VaultTransit(config(vault_path(family, "TRANSIT_MOUNT", "transit")?))
+                Service::VaultTransit(config(vault_path(vars, "TRANSIT_MOUNT", "transit")?))
             }
             "kv" => Service::VaultKv {
-                vault: config(vault_path(family, "KV_MOUNT", "secret")?),
-                folder: vault_path(family, "KV_PATH", "sarsen")?,
+                vault: config(vault_path(vars, "KV_MOUNT", "secret")?),
+                folder: vault_path(vars, "KV_PATH", "sarsen")?,
             },
-            _ => return Err(family.required("ENGINE")?.wrong("neither transit nor kv")),
+            _ => return Err(vars.required("ENGINE")?.error("neither transit nor kv")),
         };
-        family.server(service, endpoints.clone())
+        vars.server(service, endpoints.clone())
     };
-    family
-        .list("ENGINE", "transit")
+    vars.list("ENGINE", "transit")
         .into_iter()
         .map(server)
         .collect()
 }
 
-fn vault_login(family: &Family<'_>) -> Result<VaultLogin, Error> {
-    let (token, role_id) = (family.credential("TOKEN")?, family.credential("ROLE_ID")?);
-    match (token, role_id, family.value("KUBERNETES_ROLE")) {
+fn vault_login(vars: &VendorVars<'_>) -> Result<VaultLogin, Error> {
+    let (token, role_id) = (vars.credential("TOKEN")?, vars.credential("ROLE_ID")?);
+    match (token, role_id, vars.value("KUBERNETES_ROLE")) {
         (Some(token), None, None) => Ok(VaultLogin::Token(token)),
         (None, Some(role_id), None) => Ok(VaultLogin::AppRole {
-            mount: vault_path(family, "AUTH_MOUNT", "approle")?,
+            mount: vault_path(vars, "AUTH_MOUNT", "approle")?,
             role_id,
-            secret_id: family
+            secret_id: vars
                 .credential("SECRET_ID")?
-                .ok_or_else(|| family.missing("SECRET_ID"))?,
+                .ok_or_else(|| vars.missing("SECRET_ID"))?,
         }),
         (None, None, Some(Setting { name, value: role })) => {
             let value = KUBERNETES_TOKEN.to_owned();
-            let file = family.value("KUBERNETES_JWT_FILE");
+            let file = vars.value("KUBERNETES_JWT_FILE");
             Ok(VaultLogin::Kubernetes {
-                mount: vault_path(family, "AUTH_MOUNT", "kubernetes")?,
+                mount: vault_path(vars, "AUTH_MOUNT", "kubernetes")?,
                 role,
                 jwt: token_file(file.unwrap_or(Setting { name, value }))?,
             })
         }
-        _ => Err(family
-            .first
-            .wrong("needs exactly one of _TOKEN, _ROLE_ID and _KUBERNETES_ROLE")),
+        _ => Err(vars
+            .first_set
+            .error("needs exactly one of _TOKEN, _ROLE_ID and _KUBERNETES_ROLE")),
     }
 }
 
 /// Vault prints its paths with a slash at the end.
-fn vault_path(family: &Family<'_>, name: &str, default: &str) -> Result<String, Error> {
-    Ok(family.path(name, default)?.trim_matches('/').to_owned())
+fn vault_path(vars: &VendorVars<'_>, name: &str, default: &str) -> Result<String, Error> {
+    Ok(vars.path(name, default)?.trim_matches('/').to_owned())
 }
 
-fn aws(family: &Family<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let region = family.value("REGION").or(family.standard("AWS_REGION"));
-    let region = path(&region.ok_or_else(|| family.missing("REGION"))?)?;
-    let login = aws_login(family, &region)?;
+fn aws(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+    let region = vars.value("REGION").or(vars.sdk_variable("AWS_REGION"));
+    let region = path(&region.ok_or_else(|| vars.missing("REGION"))?)?;
+    let login = aws_login(vars, &region)?;
     let config = AwsConfig { region, login };
     let server = |service: String| {
-        let (aws, prefix) = (config.clone(), family.path("PREFIX", "sarsen/")?);
+        let (aws, prefix) = (config.clone(), vars.path("PREFIX", "sarsen/")?);
         let (host, service) = match service.as_str() {
             "kms" => ("kms", Service::AwsKms(aws)),
             "secrets" => ("secretsmanager", Service::AwsSecrets { aws, prefix }),
-            _ => return Err(family.required("SERVICE")?.wrong("neither kms nor secrets")),
+            _ => return Err(vars.required("SERVICE")?.error("neither kms nor secrets")),
         };
-        let endpoint = url_or(family.value("ENDPOINT"), &aws_url(host, &config.region))?;
-        family.server(service, vec![endpoint])
+        let endpoint = url_or(vars.value("ENDPOINT"), &aws_url(host, &config.region))?;
+        vars.server(service, vec![endpoint])
     };
-    family
-        .list("SERVICE", "kms")
+    vars.list("SERVICE", "kms")
         .into_iter()
         .map(server)
         .collect()
 }
 
 /// In the order of AWS's own SDKs.
-fn aws_login(family: &Family<'_>, region: &str) -> Result<AwsLogin, Error> {
-    if let Some(credentials) = aws_keys(family)? {
+fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
+    if let Some(credentials) = aws_keys(vars)? {
         return Ok(AwsLogin::Static(credentials));
     }
-    if let Some(file) = family.standard("AWS_WEB_IDENTITY_TOKEN_FILE") {
-        let role = family.standard("AWS_ROLE_ARN");
+    if let Some(file) = vars.sdk_variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
+        let role = vars.sdk_variable("AWS_ROLE_ARN");
         return Ok(AwsLogin::WebIdentity {
             url: url_or(
-                family.standard("AWS_ENDPOINT_URL_STS"),
+                vars.sdk_variable("AWS_ENDPOINT_URL_STS"),
                 &aws_url("sts", region),
             )?,
-            role: role.ok_or_else(|| file.alone("AWS_ROLE_ARN"))?.value,
+            role: role.ok_or_else(|| file.requires("AWS_ROLE_ARN"))?.value,
             token: token_file(file)?,
         });
     }
-    let relative = family.standard("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+    let relative = vars.sdk_variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     let relative = relative.map(|path| format!("{ECS_AGENT_URL}{}", path.value));
-    if let Some(url) = relative.or(family.settings.plain("AWS_CONTAINER_CREDENTIALS_FULL_URI")) {
-        let file = family.standard("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    if let Some(url) = relative.or(vars
+        .settings
+        .unprefixed("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
+    {
+        let file = vars.sdk_variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         let token = file.map(token_file).transpose()?;
         return Ok(AwsLogin::Container { url, token });
     }
-    let url = family.standard("AWS_EC2_METADATA_SERVICE_ENDPOINT");
+    let url = vars.sdk_variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
     url_or(url, METADATA_URL).map(AwsLogin::Instance)
 }
 
-fn aws_keys(family: &Family<'_>) -> Result<Option<AwsCredentials>, Error> {
+fn aws_keys(vars: &VendorVars<'_>) -> Result<Option<AwsCredentials>, Error> {
     let mut given = [
-        family.secret("ACCESS_KEY")?,
-        family.secret("SECRET_KEY")?,
-        family.secret("SESSION_TOKEN")?,
+        vars.secret("ACCESS_KEY")?,
+        vars.secret("SECRET_KEY")?,
+        vars.secret("SESSION_TOKEN")?,
     ];
     if given.iter().all(Option::is_none) {
         let names = ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN"];
-        given = names.map(|name| family.standard(&format!("AWS_{name}")));
+        given = names.map(|name| vars.sdk_variable(&format!("AWS_{name}")));
     }
     match given {
         [None, None, None] => Ok(None),
-        [None, ..] => Err(family.missing("ACCESS_KEY")),
-        [_, None, _] => Err(family.missing("SECRET_KEY")),
+        [None, ..] => Err(vars.missing("ACCESS_KEY")),
+        [_, None, _] => Err(vars.missing("SECRET_KEY")),
         [Some(id), Some(secret), token] => Ok(Some(AwsCredentials {
-            access_key: AccessKey::parse(&id.value).ok_or_else(|| id.wrong("not an access key"))?,
+            access_key: AccessKey::parse(&id.value).ok_or_else(|| id.error("not an access key"))?,
             secret_key: SecretKey::new(secret.value),
             session_token: token.map(|token| SecretKey::new(token.value)),
         })),
@@ -235,71 +238,71 @@ fn aws_url(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.amazonaws.com{country}")
 }
 
-fn gcp(family: &Family<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let file = family.value("CREDENTIALS_FILE");
-    let login = match file.or(family.standard("GOOGLE_APPLICATION_CREDENTIALS")) {
+fn gcp(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+    let file = vars.value("CREDENTIALS_FILE");
+    let login = match file.or(vars.sdk_variable("GOOGLE_APPLICATION_CREDENTIALS")) {
         // The value is not repeated: it may be the key in place of its path.
         Some(file) => {
             let text = fs::read_to_string(&file.value);
-            let text = text.map_err(|error| file.wrong(format!("cannot read it: {error}")))?;
-            let unfit = || file.wrong("not the JSON key of a service account");
-            GcpLogin::ServiceAccount(ServiceAccount::parse(text).ok_or_else(unfit)?)
+            let text = text.map_err(|error| file.error(format!("cannot read it: {error}")))?;
+            let invalid = || file.error("not the JSON key of a service account");
+            GcpLogin::ServiceAccount(ServiceAccount::parse(text).ok_or_else(invalid)?)
         }
-        None => GcpLogin::Metadata(match family.standard("GCE_METADATA_HOST") {
+        None => GcpLogin::Metadata(match vars.sdk_variable("GCE_METADATA_HOST") {
             Some(host) => format!("http://{}", host.value),
             None => METADATA_URL.to_owned(),
         }),
     };
     let service = Service::GcpSecrets {
-        project: family.required("PROJECT")?.value,
+        project: vars.required("PROJECT")?.value,
         login,
-        prefix: family.path("PREFIX", "sarsen-")?,
+        prefix: vars.path("PREFIX", "sarsen-")?,
     };
     let endpoint = url_or(
-        family.value("ENDPOINT"),
+        vars.value("ENDPOINT"),
         "https://secretmanager.googleapis.com",
     )?;
-    Ok(vec![family.server(service, vec![endpoint])?])
+    Ok(vec![vars.server(service, vec![endpoint])?])
 }
 
-fn azure(family: &Family<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let login = match family.credential("CLIENT_SECRET")? {
+fn azure(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+    let login = match vars.credential("CLIENT_SECRET")? {
         Some(secret) => {
-            let authority = family.standard("AZURE_AUTHORITY_HOST");
+            let authority = vars.sdk_variable("AZURE_AUTHORITY_HOST");
             let authority = url_or(authority, "https://login.microsoftonline.com")?;
             AzureLogin::ClientSecret {
-                url: format!("{authority}/{}", path(&family.required("TENANT_ID")?)?),
-                client_id: family.required("CLIENT_ID")?.value,
+                url: format!("{authority}/{}", path(&vars.required("TENANT_ID")?)?),
+                client_id: vars.required("CLIENT_ID")?.value,
                 secret,
             }
         }
         None => AzureLogin::ManagedIdentity {
             url: url_or(
-                family.standard("AZURE_POD_IDENTITY_AUTHORITY_HOST"),
+                vars.sdk_variable("AZURE_POD_IDENTITY_AUTHORITY_HOST"),
                 METADATA_URL,
             )?,
-            client_id: family.value("CLIENT_ID").map(|setting| setting.value),
+            client_id: vars.value("CLIENT_ID").map(|setting| setting.value),
         },
     };
-    let prefix = family.path("PREFIX", "sarsen-")?;
-    let endpoint = family.required("ENDPOINT")?.read(base_url, "a URL")?;
+    let prefix = vars.path("PREFIX", "sarsen-")?;
+    let endpoint = vars.required("ENDPOINT")?.parse_with(base_url, "a URL")?;
     let service = Service::AzureVault { login, prefix };
-    Ok(vec![family.server(service, vec![endpoint])?])
+    Ok(vec![vars.server(service, vec![endpoint])?])
 }
 
-fn kes(family: &Family<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let mut server = family.server(Service::Kes, family.endpoints()?)?;
-    match (family.secret("API_KEY")?, &server.certificate) {
+fn kes(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+    let mut server = vars.server(Service::Kes, vars.endpoints()?)?;
+    match (vars.secret("API_KEY")?, &server.certificate) {
         (None, Some(_)) => {}
         (Some(key), None) => {
             let certificate = ClientCertificate::from_api_key(&key.value);
             server.certificate =
-                Some(certificate.ok_or_else(|| key.wrong("not an API key of KES"))?);
+                Some(certificate.ok_or_else(|| key.error("not an API key of KES"))?);
         }
         _ => {
-            return Err(family
-                .first
-                .wrong("needs exactly one of _API_KEY and _CERT_FILE"));
+            return Err(vars
+                .first_set
+                .error("needs exactly one of _API_KEY and _CERT_FILE"));
         }
     }
     Ok(vec![server])
@@ -342,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_configuration_stops_the_start() {
+    fn rejects_incomplete_configuration() {
         let table = [
             ("", "VAULT_TOKEN=canary", "no SARSEN_KMS_VAULT_ENDPOINT"),
             (VAULT, "", "exactly one of"),
@@ -357,8 +360,8 @@ mod tests {
             ("", "GCP_PROJECT=p", "no SARSEN_KMS_GCP_KEY_NAME"),
             ("", "AZURE_CLIENT_SECRET=canary", "_AZURE_TENANT_ID"),
         ];
-        for (base, more, expected) in table {
-            let error = servers(&format!("{base} {more}")).unwrap_err();
+        for (base, extra, expected) in table {
+            let error = servers(&format!("{base} {extra}")).unwrap_err();
             assert!(
                 error.contains(expected) && !error.contains("canary"),
                 "{error}"

@@ -4,210 +4,215 @@ use crate::config::key_servers;
 
 /// What setting a variable does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Support {
     /// It is read by this server.
-    Read,
+    Supported,
     /// It asks for what holds anyway, or is for other programs: nothing to say.
-    Moot,
+    Ignored,
     /// Its feature is not there yet, and serving without it would be no danger: warned about.
-    Later,
+    Warned,
     /// Its feature is not there yet, and data would be less protected than its owner believes.
-    Needed,
+    Rejected,
     /// Nobody knows it.
     Unknown,
 }
 
-use Standing::{Later, Moot, Needed, Read};
+use Support::{Ignored, Rejected, Supported, Warned};
 
 /// Names without their `SARSEN_` or `MINIO_`.
-const NAMES: &[(&str, Standing)] = &[
-    ("ACCESS_KEY", Read),
-    ("ACCESS_KEY_FILE", Read),
-    ("ACME_CHALLENGE", Read),
-    ("ACME_DIRECTORY", Read),
-    ("ACME_DOMAINS", Read),
-    ("ACME_EAB", Read),
-    ("ACME_EMAIL", Read),
-    ("ADDRESS", Read),
-    ("ALLOW_WEAKER_POOL", Read),
-    ("API_CORS_ALLOW_ORIGIN", Read),
-    ("API_REQUESTS_DEADLINE", Read),
-    ("API_REQUESTS_MAX", Read),
-    ("API_ROOT_ACCESS", Read),
-    ("API_SECURE_CIPHERS", Moot),
-    ("API_STALE_UPLOADS_CLEANUP_INTERVAL", Read),
-    ("API_STALE_UPLOADS_EXPIRY", Read),
-    ("ARGS", Read),
-    ("AUDIT_FILE", Read),
-    ("BROWSER", Later),
-    ("CERTS_DIR", Read),
-    ("CERT_PASSWD", Read),
-    ("CERT_PASSWD_FILE", Read),
-    ("CI_CD", Read),
-    ("CLUSTER_SECRET", Read),
-    ("CLUSTER_SECRET_FILE", Read),
-    ("CONFIG", Needed),
-    ("CONFIG_ENV_FILE", Read),
-    ("CONSOLE_ADDRESS", Read),
-    ("DEFAULT_BUCKETS", Later),
-    ("DEV", Read),
-    ("DOMAIN", Read),
-    ("ENDPOINTS", Read),
-    ("ERASURE_SET_DRIVE_COUNT", Read),
-    ("FS_OSYNC", Moot),
-    ("HEAL_BITROTSCAN", Read),
-    ("IDENTITY_LDAP_CHECK_INTERVAL", Read),
-    ("IDENTITY_LDAP_ENABLE", Read),
-    ("IDENTITY_LDAP_GROUP_SEARCH_BASE_DN", Read),
-    ("IDENTITY_LDAP_GROUP_SEARCH_FILTER", Read),
-    ("IDENTITY_LDAP_LOOKUP_BIND_DN", Read),
-    ("IDENTITY_LDAP_LOOKUP_BIND_PASSWORD", Read),
-    ("IDENTITY_LDAP_SERVER_ADDR", Read),
-    ("IDENTITY_LDAP_SERVER_INSECURE", Read),
-    ("IDENTITY_LDAP_SERVER_STARTTLS", Read),
-    ("IDENTITY_LDAP_TLS_SKIP_VERIFY", Read),
-    ("IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN", Read),
-    ("IDENTITY_LDAP_USER_DN_SEARCH_FILTER", Read),
-    ("IDENTITY_MAX_STALENESS", Read),
-    ("IDENTITY_PLUGIN_AUTH_TOKEN", Read),
-    ("IDENTITY_PLUGIN_ENABLE", Read),
-    ("IDENTITY_PLUGIN_ROLE_ID", Read),
-    ("IDENTITY_PLUGIN_ROLE_POLICY", Read),
-    ("IDENTITY_PLUGIN_URL", Read),
-    ("IDENTITY_TLS_ENABLE", Read),
-    ("IDENTITY_TLS_SKIP_VERIFY", Read),
-    ("KMS_AUTO_ENCRYPTION", Read),
-    ("KMS_CACHE_EXPIRY", Read),
-    ("KMS_GIVEN_UP", Read),
-    ("KMS_REPLICATE_KEYID", Later),
-    ("KMS_SECRET_KEY", Read),
-    ("KMS_SECRET_KEY_FILE", Read),
-    ("KMS_SOURCE", Read),
-    ("LIMITS_STATE_SIZE", Read),
-    ("LIMITS_USER_ACCESS_KEYS", Read),
-    ("LIMITS_USER_ACCESS_KEY_SIZE", Read),
-    ("LIMITS_USER_BUCKETS", Read),
-    ("LIMITS_USER_BUCKET_SIZE", Read),
-    ("LOG", Read),
-    ("LOG_FORMAT", Read),
-    ("NTP_SERVER", Moot),
-    ("OPTS", Moot),
-    ("PROMETHEUS_AUTH_TYPE", Read),
-    ("PUBLIC_IPS", Later),
-    ("REGION", Read),
-    ("REGION_NAME", Read),
-    ("ROOTDRIVE_THRESHOLD_SIZE", Later),
-    ("ROOT_PASSWORD", Read),
-    ("ROOT_PASSWORD_FILE", Read),
-    ("ROOT_USER", Read),
-    ("ROOT_USER_FILE", Read),
-    ("SCANNER_SPEED", Read),
-    ("SECRET_KEY", Read),
-    ("SECRET_KEY_FILE", Read),
-    ("SERVER_CERT_FILE", Read),
-    ("SERVER_KEY_FILE", Read),
-    ("SERVER_URL", Later),
-    ("SITE_NAME", Later),
-    ("SITE_REGION", Read),
-    ("STATE_DIR", Read),
-    ("STORAGE_CLASS_INLINE_BLOCK", Later),
-    ("STORAGE_CLASS_OPTIMIZE", Read),
-    ("STORAGE_CLASS_RRS", Read),
-    ("STORAGE_CLASS_STANDARD", Read),
-    ("STS_DURATION", Read),
-    ("SYNC_BOOT", Moot),
-    ("TRUSTED_PROXIES", Read),
-    ("UPDATE", Moot),
-    ("UPDATE_MINISIGN_PUBKEY", Moot),
-    ("VOLUMES", Read),
-    ("WORM", Needed),
+const NAMES: &[(&str, Support)] = &[
+    ("ACCESS_KEY", Supported),
+    ("ACCESS_KEY_FILE", Supported),
+    ("ACME_CHALLENGE", Supported),
+    ("ACME_DIRECTORY", Supported),
+    ("ACME_DOMAINS", Supported),
+    ("ACME_EAB", Supported),
+    ("ACME_EMAIL", Supported),
+    ("ADDRESS", Supported),
+    ("ALLOW_WEAKER_POOL", Supported),
+    ("API_CORS_ALLOW_ORIGIN", Supported),
+    ("API_REQUESTS_DEADLINE", Supported),
+    ("API_REQUESTS_MAX", Supported),
+    ("API_ROOT_ACCESS", Supported),
+    ("API_SECURE_CIPHERS", Ignored),
+    ("API_STALE_UPLOADS_CLEANUP_INTERVAL", Supported),
+    ("API_STALE_UPLOADS_EXPIRY", Supported),
+    ("ARGS", Supported),
+    ("AUDIT_FILE", Supported),
+    ("BROWSER", Warned),
+    ("CERTS_DIR", Supported),
+    ("CERT_PASSWD", Supported),
+    ("CERT_PASSWD_FILE", Supported),
+    ("CI_CD", Supported),
+    ("CLUSTER_SECRET", Supported),
+    ("CLUSTER_SECRET_FILE", Supported),
+    ("CONFIG", Rejected),
+    ("CONFIG_ENV_FILE", Supported),
+    ("CONSOLE_ADDRESS", Supported),
+    ("DEFAULT_BUCKETS", Warned),
+    ("DEV", Supported),
+    ("DOMAIN", Supported),
+    ("ENDPOINTS", Supported),
+    ("ERASURE_SET_DRIVE_COUNT", Supported),
+    ("FS_OSYNC", Ignored),
+    ("HEAL_BITROTSCAN", Supported),
+    ("IDENTITY_LDAP_CHECK_INTERVAL", Supported),
+    ("IDENTITY_LDAP_ENABLE", Supported),
+    ("IDENTITY_LDAP_GROUP_SEARCH_BASE_DN", Supported),
+    ("IDENTITY_LDAP_GROUP_SEARCH_FILTER", Supported),
+    ("IDENTITY_LDAP_LOOKUP_BIND_DN", Supported),
+    ("IDENTITY_LDAP_LOOKUP_BIND_PASSWORD", Supported),
+    ("IDENTITY_LDAP_SERVER_ADDR", Supported),
+    ("IDENTITY_LDAP_SERVER_INSECURE", Supported),
+    ("IDENTITY_LDAP_SERVER_STARTTLS", Supported),
+    ("IDENTITY_LDAP_TLS_SKIP_VERIFY", Supported),
+    ("IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN", Supported),
+    ("IDENTITY_LDAP_USER_DN_SEARCH_FILTER", Supported),
+    ("IDENTITY_MAX_STALENESS", Supported),
+    ("IDENTITY_PLUGIN_AUTH_TOKEN", Supported),
+    ("IDENTITY_PLUGIN_ENABLE", Supported),
+    ("IDENTITY_PLUGIN_ROLE_ID", Supported),
+    ("IDENTITY_PLUGIN_ROLE_POLICY", Supported),
+    ("IDENTITY_PLUGIN_URL", Supported),
+    ("IDENTITY_TLS_ENABLE", Supported),
+    ("IDENTITY_TLS_SKIP_VERIFY", Supported),
+    ("KMS_AUTO_ENCRYPTION", Supported),
+    ("KMS_CACHE_EXPIRY", Supported),
+    ("KMS_GIVEN_UP", Supported),
+    ("KMS_REPLICATE_KEYID", Warned),
+    ("KMS_SECRET_KEY", Supported),
+    ("KMS_SECRET_KEY_FILE", Supported),
+    ("KMS_SOURCE", Supported),
+    ("LIMITS_STATE_SIZE", Supported),
+    ("LIMITS_USER_ACCESS_KEYS", Supported),
+    ("LIMITS_USER_ACCESS_KEY_SIZE", Supported),
+    ("LIMITS_USER_BUCKETS", Supported),
+    ("LIMITS_USER_BUCKET_SIZE", Supported),
+    ("LOG", Supported),
+    ("LOG_FORMAT", Supported),
+    ("NTP_SERVER", Ignored),
+    ("OPTS", Ignored),
+    ("PROMETHEUS_AUTH_TYPE", Supported),
+    ("PUBLIC_IPS", Warned),
+    ("REGION", Supported),
+    ("REGION_NAME", Supported),
+    ("ROOTDRIVE_THRESHOLD_SIZE", Warned),
+    ("ROOT_PASSWORD", Supported),
+    ("ROOT_PASSWORD_FILE", Supported),
+    ("ROOT_USER", Supported),
+    ("ROOT_USER_FILE", Supported),
+    ("SCANNER_SPEED", Supported),
+    ("SECRET_KEY", Supported),
+    ("SECRET_KEY_FILE", Supported),
+    ("SERVER_CERT_FILE", Supported),
+    ("SERVER_KEY_FILE", Supported),
+    ("SERVER_URL", Warned),
+    ("SITE_NAME", Warned),
+    ("SITE_REGION", Supported),
+    ("STATE_DIR", Supported),
+    ("STORAGE_CLASS_INLINE_BLOCK", Warned),
+    ("STORAGE_CLASS_OPTIMIZE", Supported),
+    ("STORAGE_CLASS_RRS", Supported),
+    ("STORAGE_CLASS_STANDARD", Supported),
+    ("STS_DURATION", Supported),
+    ("SYNC_BOOT", Ignored),
+    ("TRUSTED_PROXIES", Supported),
+    ("UPDATE", Ignored),
+    ("UPDATE_MINISIGN_PUBKEY", Ignored),
+    ("VOLUMES", Supported),
+    ("WORM", Rejected),
 ];
 
 /// Families of names; the first that fits counts, after [`NAMES`].
-const FAMILIES: &[(&str, Standing)] = &[
-    ("API_ROOT_", Needed),
-    ("API_", Later),
-    ("AUDIT_WEBHOOK_AUTH_TOKEN", Read),
-    ("AUDIT_WEBHOOK_BATCH_SIZE", Read),
-    ("AUDIT_WEBHOOK_CLIENT_", Read),
-    ("AUDIT_WEBHOOK_ENABLE", Read),
-    ("AUDIT_WEBHOOK_ENDPOINT", Read),
-    ("AUDIT_WEBHOOK_HTTP_TIMEOUT", Read),
-    ("AUDIT_WEBHOOK_MAX_RETRY", Read),
-    ("AUDIT_WEBHOOK_QUEUE_", Read),
-    ("AUDIT_WEBHOOK_RETRY_INTERVAL", Read),
-    ("AUDIT_", Needed),
-    ("BATCH_", Later),
-    ("BROWSER_", Later),
-    ("CALLHOME_", Moot),
-    ("COMPRESSION_", Later),
-    ("COMPRESS", Later),
-    ("DNS_WEBHOOK_", Later),
-    ("DRIVE_", Later),
-    ("ETCD_", Needed),
-    ("FTP", Later),
-    ("HEAL_", Later),
+const NAME_PREFIXES: &[(&str, Support)] = &[
+    ("API_ROOT_", Rejected),
+    ("API_", Warned),
+    ("AUDIT_WEBHOOK_AUTH_TOKEN", Supported),
+    ("AUDIT_WEBHOOK_BATCH_SIZE", Supported),
+    ("AUDIT_WEBHOOK_CLIENT_", Supported),
+    ("AUDIT_WEBHOOK_ENABLE", Supported),
+    ("AUDIT_WEBHOOK_ENDPOINT", Supported),
+    ("AUDIT_WEBHOOK_HTTP_TIMEOUT", Supported),
+    ("AUDIT_WEBHOOK_MAX_RETRY", Supported),
+    ("AUDIT_WEBHOOK_QUEUE_", Supported),
+    ("AUDIT_WEBHOOK_RETRY_INTERVAL", Supported),
+    ("AUDIT_", Rejected),
+    ("BATCH_", Warned),
+    ("BROWSER_", Warned),
+    ("CALLHOME_", Ignored),
+    ("COMPRESSION_", Warned),
+    ("COMPRESS", Warned),
+    ("DNS_WEBHOOK_", Warned),
+    ("DRIVE_", Warned),
+    ("ETCD_", Rejected),
+    ("FTP", Warned),
+    ("HEAL_", Warned),
     // A server that the client knows.
-    ("HOST_", Moot),
-    ("IDENTITY_OPENID_CLAIM_NAME", Read),
-    ("IDENTITY_OPENID_CLAIM_PREFIX", Read),
-    ("IDENTITY_OPENID_CLAIM_USERINFO", Read),
-    ("IDENTITY_OPENID_CLIENT_ID", Read),
-    ("IDENTITY_OPENID_CLIENT_SECRET", Moot),
-    ("IDENTITY_OPENID_CONFIG_URL", Read),
-    ("IDENTITY_OPENID_DISPLAY_NAME", Moot),
-    ("IDENTITY_OPENID_ENABLE", Read),
-    ("IDENTITY_OPENID_REDIRECT_URI", Moot),
-    ("IDENTITY_OPENID_ROLE_POLICY", Read),
-    ("IDENTITY_OPENID_SCOPES", Moot),
-    ("IDENTITY_", Needed),
-    ("ILM_", Later),
-    ("KMS_", Needed),
-    ("LAMBDA_", Later),
-    ("LOGGER_WEBHOOK_AUTH_TOKEN", Read),
-    ("LOGGER_WEBHOOK_BATCH_SIZE", Read),
-    ("LOGGER_WEBHOOK_CLIENT_", Read),
-    ("LOGGER_WEBHOOK_ENABLE", Read),
-    ("LOGGER_WEBHOOK_ENDPOINT", Read),
-    ("LOGGER_WEBHOOK_HTTP_TIMEOUT", Read),
-    ("LOGGER_WEBHOOK_MAX_RETRY", Read),
-    ("LOGGER_WEBHOOK_QUEUE_", Read),
-    ("LOGGER_WEBHOOK_RETRY_INTERVAL", Read),
-    ("LOGGER_", Later),
-    ("LOG_QUERY_", Later),
-    ("NOTIFY_", Later),
-    ("POLICY_", Needed),
-    ("PROMETHEUS_", Later),
-    ("SCANNER_", Later),
-    ("SFTP", Later),
-    ("STORAGE_CLASS_", Later),
-    ("SUBNET_", Moot),
+    ("HOST_", Ignored),
+    ("IDENTITY_OPENID_CLAIM_NAME", Supported),
+    ("IDENTITY_OPENID_CLAIM_PREFIX", Supported),
+    ("IDENTITY_OPENID_CLAIM_USERINFO", Supported),
+    ("IDENTITY_OPENID_CLIENT_ID", Supported),
+    ("IDENTITY_OPENID_CLIENT_SECRET", Ignored),
+    ("IDENTITY_OPENID_CONFIG_URL", Supported),
+    ("IDENTITY_OPENID_DISPLAY_NAME", Ignored),
+    ("IDENTITY_OPENID_ENABLE", Supported),
+    ("IDENTITY_OPENID_REDIRECT_URI", Ignored),
+    ("IDENTITY_OPENID_ROLE_POLICY", Supported),
+    ("IDENTITY_OPENID_SCOPES", Ignored),
+    ("IDENTITY_", Rejected),
+    ("ILM_", Warned),
+    ("KMS_", Rejected),
+    ("LAMBDA_", Warned),
+    ("LOGGER_WEBHOOK_AUTH_TOKEN", Supported),
+    ("LOGGER_WEBHOOK_BATCH_SIZE", Supported),
+    ("LOGGER_WEBHOOK_CLIENT_", Supported),
+    ("LOGGER_WEBHOOK_ENABLE", Supported),
+    ("LOGGER_WEBHOOK_ENDPOINT", Supported),
+    ("LOGGER_WEBHOOK_HTTP_TIMEOUT", Supported),
+    ("LOGGER_WEBHOOK_MAX_RETRY", Supported),
+    ("LOGGER_WEBHOOK_QUEUE_", Supported),
+    ("LOGGER_WEBHOOK_RETRY_INTERVAL", Supported),
+    ("LOGGER_", Warned),
+    ("LOG_QUERY_", Warned),
+    ("NOTIFY_", Warned),
+    ("POLICY_", Rejected),
+    ("PROMETHEUS_", Warned),
+    ("SCANNER_", Warned),
+    ("SFTP", Warned),
+    ("STORAGE_CLASS_", Warned),
+    ("SUBNET_", Ignored),
 ];
 
 /// What setting a variable to `value` does; `name` comes without its prefix. An empty value is
 /// as good as none, and a feature that is switched off need not be there.
-pub(crate) fn standing(name: &str, value: &str) -> Standing {
+pub(crate) fn classify(name: &str, value: &str) -> Support {
     // Each subsystem, and each of its targets, may have one for people.
     let is_comment = name.split('_').skip(1).any(|word| word == "COMMENT");
     if is_comment || is_service_link(name, value) {
-        return Moot;
+        return Ignored;
     }
-    if key_servers::reads(name) {
-        return Read;
+    if key_servers::is_known_variable(name) {
+        return Supported;
     }
     let listed = NAMES.iter().find(|(known, _)| *known == name);
-    let family = || FAMILIES.iter().find(|(prefix, _)| name.starts_with(prefix));
+    let by_prefix = || {
+        NAME_PREFIXES
+            .iter()
+            .find(|(prefix, _)| name.starts_with(prefix))
+    };
     let found = listed
-        .or_else(family)
-        .map_or(Standing::Unknown, |(_, standing)| *standing);
+        .or_else(by_prefix)
+        .map_or(Support::Unknown, |(_, support)| *support);
     let off = matches!(
         value.to_ascii_lowercase().as_str(),
         "" | "off" | "false" | "0" | "no"
     );
-    let switch = name.contains("_ENABLE") || matches!(name, "BROWSER" | "WORM") || value.is_empty();
+    let is_switch =
+        name.contains("_ENABLE") || matches!(name, "BROWSER" | "WORM") || value.is_empty();
     match found {
-        Later | Needed if switch && off => Moot,
-        standing => standing,
+        Warned | Rejected if is_switch && off => Ignored,
+        support => support,
     }
 }
 
@@ -220,7 +225,7 @@ pub(crate) fn misspelled(name: &str) -> Option<&'static str> {
         5..=7 => within_edits(name.as_bytes(), known.as_bytes(), 1),
         _ => within_edits(name.as_bytes(), known.as_bytes(), 2),
     };
-    let supported = NAMES.iter().filter(|(_, standing)| *standing == Read);
+    let supported = NAMES.iter().filter(|(_, support)| *support == Supported);
     supported.map(|(known, _)| *known).find(is_close)
 }
 
@@ -239,14 +244,14 @@ fn within_edits(a: &[u8], b: &[u8], edits: usize) -> bool {
 /// Whether an orchestrator made the variable for a service that bears our name: Kubernetes sets
 /// `SARSEN_SERVICE_HOST`, `SARSEN_PORT`, `SARSEN_PORT_9000_TCP_ADDR` and such in every pod.
 fn is_service_link(name: &str, value: &str) -> bool {
-    let under = |word: &str| name == word || name.ends_with(&format!("_{word}"));
+    let ends_with_word = |word: &str| name == word || name.ends_with(&format!("_{word}"));
     let (head, tail) = name.rsplit_once("PORT_").unwrap_or(("", ""));
     let numbered = tail.starts_with(|first: char| first.is_ascii_digit())
         && (tail.contains("_TCP") || tail.contains("_UDP"));
-    under("SERVICE_HOST")
-        || under("SERVICE_PORT")
+    ends_with_word("SERVICE_HOST")
+        || ends_with_word("SERVICE_PORT")
         || name.contains("SERVICE_PORT_")
-        || (under("PORT") && value.contains("://"))
+        || (ends_with_word("PORT") && value.contains("://"))
         || (numbered && (head.is_empty() || head.ends_with('_')))
 }
 
@@ -255,45 +260,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_sorted_and_says_each_name_once() {
+    fn names_are_sorted_and_unique() {
         assert!(NAMES.windows(2).all(|pair| pair[0].0 < pair[1].0));
     }
 
     #[test]
-    fn what_protects_data_is_needed_and_comfort_may_wait() {
+    fn unsupported_security_features_fail_and_others_warn() {
         let table = [
-            ("KMS_SECRET_KEY", "k:x", Read),
-            ("KMS_KES_ENDPOINT", "https://kes", Read),
-            ("KMS_SERVER", "https://kms", Needed),
-            ("IDENTITY_OPENID_CONFIG_URL_B", "https://idp", Read),
-            ("IDENTITY_OPENID_VENDOR", "keycloak", Needed),
-            ("IDENTITY_LDAP_SERVER_ADDR_MAIN", "ldap", Needed),
-            ("POLICY_PLUGIN_URL", "http://opa", Needed),
-            ("AUDIT_WEBHOOK_ENDPOINT_A", "http://log", Read),
-            ("AUDIT_WEBHOOK_QUEUE_DIR_A", "/queue", Read),
-            ("AUDIT_WEBHOOK_PROXY_A", "http://proxy", Needed),
-            ("AUDIT_KAFKA_ENABLE_A", "off", Moot),
-            ("AUDIT_KAFKA_ENABLE_A", "on", Needed),
-            ("AUDIT_KAFKA_BROKERS", "", Moot),
-            ("API_ROOT_ACCESS", "off", Read),
-            ("API_ROOT_ACESS", "off", Needed),
-            ("CONFIG", "/etc/minio.yaml", Needed),
-            ("API_LIST_QUORUM", "strict", Later),
-            ("NOTIFY_WEBHOOK_ENABLE_X", "on", Later),
-            ("BROWSER", "off", Moot),
-            ("BROWSER", "on", Later),
-            ("ROOT_USER", "x", Read),
-            ("STORAGE_CLASS_STANDARD", "EC:2", Read),
-            ("ROOT_USERS", "x", Standing::Unknown),
-            ("", "x", Standing::Unknown),
+            ("KMS_SECRET_KEY", "k:x", Supported),
+            ("KMS_KES_ENDPOINT", "https://kes", Supported),
+            ("KMS_SERVER", "https://kms", Rejected),
+            ("IDENTITY_OPENID_CONFIG_URL_B", "https://idp", Supported),
+            ("IDENTITY_OPENID_VENDOR", "keycloak", Rejected),
+            ("IDENTITY_LDAP_SERVER_ADDR_MAIN", "ldap", Rejected),
+            ("POLICY_PLUGIN_URL", "http://opa", Rejected),
+            ("AUDIT_WEBHOOK_ENDPOINT_A", "http://log", Supported),
+            ("AUDIT_WEBHOOK_QUEUE_DIR_A", "/queue", Supported),
+            ("AUDIT_WEBHOOK_PROXY_A", "http://proxy", Rejected),
+            ("AUDIT_KAFKA_ENABLE_A", "off", Ignored),
+            ("AUDIT_KAFKA_ENABLE_A", "on", Rejected),
+            ("AUDIT_KAFKA_BROKERS", "", Ignored),
+            ("API_ROOT_ACCESS", "off", Supported),
+            ("API_ROOT_ACESS", "off", Rejected),
+            ("CONFIG", "/etc/minio.yaml", Rejected),
+            ("API_LIST_QUORUM", "strict", Warned),
+            ("NOTIFY_WEBHOOK_ENABLE_X", "on", Warned),
+            ("BROWSER", "off", Ignored),
+            ("BROWSER", "on", Warned),
+            ("ROOT_USER", "x", Supported),
+            ("STORAGE_CLASS_STANDARD", "EC:2", Supported),
+            ("ROOT_USERS", "x", Support::Unknown),
+            ("", "x", Support::Unknown),
         ];
         for (name, value, expected) in table {
-            assert_eq!(standing(name, value), expected, "{name}={value}");
+            assert_eq!(classify(name, value), expected, "{name}={value}");
         }
     }
 
     #[test]
-    fn an_orchestrators_service_links_are_no_settings() {
+    fn kubernetes_service_links_are_ignored() {
         let table = [
             ("SERVICE_HOST", "10.0.0.1"),
             ("SERVICE_PORT", "9000"),
@@ -306,9 +311,9 @@ mod tests {
             ("CONSOLE_PORT_9001_TCP_PROTO", "tcp"),
         ];
         for (name, value) in table {
-            assert_eq!(standing(name, value), Moot, "{name}");
+            assert_eq!(classify(name, value), Ignored, "{name}");
         }
-        assert_eq!(standing("PORT", "9000"), Standing::Unknown);
-        assert_eq!(standing("REPORT_9_TCP", "x"), Standing::Unknown);
+        assert_eq!(classify("PORT", "9000"), Support::Unknown);
+        assert_eq!(classify("REPORT_9_TCP", "x"), Support::Unknown);
     }
 }

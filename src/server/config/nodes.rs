@@ -65,17 +65,22 @@ pub(crate) fn is_url(drive: &str) -> bool {
 /// The nodes that were met so far, in order: the first is number 1.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
-    met: Vec<NodeAddress>,
-    numbers: BTreeMap<(String, u16), NodeId>,
+    addresses: Vec<NodeAddress>,
+    ids: BTreeMap<(String, u16), NodeId>,
 }
 
 impl Nodes {
     /// Takes a drive's URL apart: its node, and the path there. A URL without a port has
     /// `port_else`, which is this server's own.
-    pub(crate) fn read(&mut self, url: &str, port_else: u16) -> Result<(NodeId, String), Error> {
-        let (address, path) = parse(url, port_else).map_err(|why| Error::setting(url, why))?;
+    pub(crate) fn add_url(
+        &mut self,
+        url: &str,
+        default_port: u16,
+    ) -> Result<(NodeId, String), Error> {
+        let (address, path) =
+            parse(url, default_port).map_err(|reason| Error::setting(url, reason))?;
         if let Some(first) = self
-            .met
+            .addresses
             .first()
             .filter(|first| first.scheme != address.scheme)
         {
@@ -83,19 +88,19 @@ impl Nodes {
             return Err(Error::setting(url, problem));
         }
         let key = (address.host.clone(), address.port);
-        let node = *self.numbers.entry(key).or_insert_with(|| {
-            self.met.push(address);
-            NodeId::new(self.met.len() as u64)
+        let node = *self.ids.entry(key).or_insert_with(|| {
+            self.addresses.push(address);
+            NodeId::new(self.addresses.len() as u64)
         });
         Ok((node, path))
     }
 
     pub(crate) fn into_addresses(self) -> Vec<NodeAddress> {
-        self.met
+        self.addresses
     }
 }
 
-fn parse(url: &str, port_else: u16) -> Result<(NodeAddress, String), String> {
+fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let scheme = match scheme.to_ascii_lowercase().as_str() {
         "http" => Scheme::Http,
@@ -111,17 +116,17 @@ fn parse(url: &str, port_else: u16) -> Result<(NodeAddress, String), String> {
     }
     // A colon inside of brackets belongs to an IPv6 address.
     let has_port = authority.contains(':') && !authority.ends_with(']');
-    if !has_port && port_else == 0 {
+    if !has_port && default_port == 0 {
         return Err(
             "it has no port, and --address leaves this server's own to the system".to_owned(),
         );
     }
-    let whole = match has_port {
+    let host_port = match has_port {
         true => authority.to_owned(),
-        false => format!("{authority}:{port_else}"),
+        false => format!("{authority}:{default_port}"),
     };
-    let address =
-        Address::parse(&whole).filter(|address| address.port > 0 && is_node(&address.host));
+    let address = Address::parse(&host_port)
+        .filter(|address| address.port > 0 && is_node_host(&address.host));
     let address = address.ok_or_else(|| format!("{authority:?} is not HOST or HOST:PORT"))?;
     let path = unescape(path).ok_or("its path has a broken escape")?;
     if path.is_empty() {
@@ -136,7 +141,7 @@ fn parse(url: &str, port_else: u16) -> Result<(NodeAddress, String), String> {
 }
 
 /// Whether a host can be one node: what ends in a number is an address, and not that of all.
-fn is_node(host: &str) -> bool {
+fn is_node_host(host: &str) -> bool {
     let last = host.rsplit('.').next().unwrap_or_default();
     let numeric = last.bytes().all(|byte| byte.is_ascii_digit());
     match host.parse::<IpAddr>() {
@@ -162,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_url_of_a_drive_is_refused() {
+    fn rejects_invalid_drive_urls() {
         let table = [
             ("ftp://a/d", "\"ftp\" is neither http nor https"),
             ("://a/d", "\"\" is neither http nor https"),
@@ -208,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_is_a_node_and_a_directory() {
+    fn parses_node_and_path() {
         let table = [
             ("http://a/d", "a:9000", "/d"),
             (

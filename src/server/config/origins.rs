@@ -6,19 +6,19 @@ const ANY: &str = "*";
 
 /// Origins in lower case, in which `*` stands for any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Origins(Vec<String>);
+pub struct CorsOrigins(Vec<String>);
 
-impl Origins {
+impl CorsOrigins {
     /// All, unless some are named. MinIO starts with whatever is named there, so what can be no origin is only warned of.
     pub(super) fn read(settings: &Settings<'_>, warnings: &mut Vec<String>) -> Self {
         let Some(setting) = settings.value("API_CORS_ALLOW_ORIGIN") else {
             return Self::parse(ANY);
         };
         let origins = Self::parse(&setting.value);
-        let is_odd = |origin: &&String| {
+        let is_invalid = |origin: &&String| {
             !origin.contains("://") && !origin.contains(ANY) && *origin != "null"
         };
-        for origin in origins.0.iter().filter(is_odd) {
+        for origin in origins.0.iter().filter(is_invalid) {
             let name = &setting.name;
             warnings.push(format!(
                 "{name}: {origin:?} allows no page: an origin is like https://example.org"
@@ -42,8 +42,9 @@ impl Origins {
     /// What a page of this origin is told, if it is allowed.
     pub(crate) fn allow<'a>(&self, origin: &'a str) -> Option<&'a str> {
         // No origin has a question mark, and here it is no wildcard.
-        let fits = |pattern: &&String| !pattern.contains('?') && auth::is_like(pattern, origin);
-        let found = self.0.iter().find(fits)?;
+        let is_match =
+            |pattern: &&String| !pattern.contains('?') && auth::wildcard_match(pattern, origin);
+        let found = self.0.iter().find(is_match)?;
         Some(if found == ANY { ANY } else { origin })
     }
 }
@@ -53,9 +54,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_is_allowed_as_a_whole() {
+    fn pattern_must_match_entire_origin() {
         let origins =
-            Origins::parse("\"https://Example.org/, https://*.a.org http://*.b.org:*\",off");
+            CorsOrigins::parse("\"https://Example.org/, https://*.a.org http://*.b.org:*\",off");
         for origin in ["https://example.org", "https://b.a.org", "http://a.b.org:1"] {
             assert_eq!(origins.allow(origin), Some(origin));
         }
@@ -71,8 +72,11 @@ mod tests {
         ];
         for origin in others {
             assert_eq!(origins.allow(origin), None, "{origin}");
-            assert_eq!(Origins::parse("'*'").allow(origin), Some(ANY));
+            assert_eq!(CorsOrigins::parse("'*'").allow(origin), Some(ANY));
         }
-        assert_eq!(Origins::parse("https://?.org").allow("https://a.org"), None);
+        assert_eq!(
+            CorsOrigins::parse("https://?.org").allow("https://a.org"),
+            None
+        );
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use admin::PluginConfig;
+use admin_api::PluginConfig;
 use auth::SecretKey;
 
 use crate::config::error::Error;
 use crate::config::settings::Setting;
-use crate::config::values::{names, switch, url};
+use crate::config::values::{parse_bool, parse_http_url, parse_names};
 
 /// Makes it of settings, which are named as behind `IDENTITY_PLUGIN_`. None if they name none.
 pub(crate) fn read(
@@ -15,26 +15,26 @@ pub(crate) fn read(
     warnings: &mut Vec<String>,
 ) -> Result<Option<PluginConfig>, Error> {
     let enabled = match value("ENABLE") {
-        Some(setting) => setting.read(switch, "on or off")?,
+        Some(setting) => setting.parse_with(parse_bool, "on or off")?,
         None => true,
     };
-    let Some(place) = value("URL").filter(|_| enabled) else {
+    let Some(endpoint) = value("URL").filter(|_| enabled) else {
         return Ok(None);
     };
     let policies = value("ROLE_POLICY");
-    let policies = policies.ok_or_else(|| place.alone("IDENTITY_PLUGIN_ROLE_POLICY"))?;
-    let some = |text: &str| Some(names(text)).filter(|names| !names.is_empty());
-    let policies: BTreeSet<String> = policies.read(some, "a list of policies")?;
-    let uri = place.read(url, "a URL")?;
+    let policies = policies.ok_or_else(|| endpoint.requires("IDENTITY_PLUGIN_ROLE_POLICY"))?;
+    let parse_policies = |text: &str| Some(parse_names(text)).filter(|names| !names.is_empty());
+    let policies: BTreeSet<String> = policies.parse_with(parse_policies, "a list of policies")?;
+    let uri = endpoint.parse_with(parse_http_url, "a URL")?;
     if uri.scheme_str() == Some("http") {
-        let name = &place.name;
+        let name = &endpoint.name;
         warnings.push(format!(
             "{name} is plain HTTP: whoever sits in between learns tokens, and says who may have a session"
         ));
     }
     let text = |name: &str| value(name).map(|setting| setting.value);
     Ok(Some(PluginConfig {
-        place: uri,
+        url: uri,
         authorization: text("AUTH_TOKEN").map(SecretKey::new),
         role: text("ROLE_ID"),
         policies,
@@ -46,8 +46,8 @@ mod tests {
     use super::*;
 
     fn read_with(pairs: &[(&str, &str)]) -> Result<Option<PluginConfig>, String> {
-        let value = |wanted: &str| {
-            let (name, value) = pairs.iter().find(|(name, _)| *name == wanted)?;
+        let value = |key: &str| {
+            let (name, value) = pairs.iter().find(|(name, _)| *name == key)?;
             Some(Setting {
                 name: format!("MINIO_IDENTITY_PLUGIN_{name}"),
                 value: (*value).to_owned(),
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plugin_without_policies_is_told() {
+    fn plugin_needs_url_and_policies() {
         let (url, role) = (("URL", "https://a/b"), ("ROLE_POLICY", "readonly,mine"));
         assert_eq!(read_with(&[role]), Ok(None));
         assert_eq!(read_with(&[url, role, ("ENABLE", "off")]), Ok(None));
@@ -66,8 +66,8 @@ mod tests {
             error.contains("no MINIO_IDENTITY_PLUGIN_ROLE_POLICY"),
             "{error}"
         );
-        for wrong in [[url, ("ROLE_POLICY", ",")], [("URL", "a"), role]] {
-            assert!(read_with(&wrong).is_err(), "{wrong:?}");
+        for invalid in [[url, ("ROLE_POLICY", ",")], [("URL", "a"), role]] {
+            assert!(read_with(&invalid).is_err(), "{invalid:?}");
         }
         let plugin = read_with(&[url, role, ("AUTH_TOKEN", "canary")]);
         let plugin = plugin.unwrap().unwrap();

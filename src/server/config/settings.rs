@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::environment::{Environment, Layered, parse_file};
 use crate::config::error::Error;
-use crate::config::names::{Standing, misspelled, standing};
+use crate::config::names::{Support, classify, misspelled};
 
 /// Prefixes of our variables, the one that wins first.
 const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
@@ -18,12 +18,12 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
-    pub(crate) fn wrong(&self, problem: impl Into<String>) -> Error {
+    pub(crate) fn error(&self, problem: impl Into<String>) -> Error {
         Error::setting(&self.name, problem)
     }
 
     /// Another name, as the owner of this one would write it.
-    pub(crate) fn beside(&self, name: &str) -> String {
+    pub(crate) fn sibling_name(&self, name: &str) -> String {
         let prefix = PREFIXES
             .into_iter()
             .find(|prefix| self.name.starts_with(prefix));
@@ -31,18 +31,21 @@ impl Setting {
     }
 
     /// It is half of a pair, and `other` is not set.
-    pub(crate) fn alone(&self, other: &str) -> Error {
-        self.wrong(format!("set, but no {}: give both", self.beside(other)))
+    pub(crate) fn requires(&self, other: &str) -> Error {
+        self.error(format!(
+            "set, but no {}: give both",
+            self.sibling_name(other)
+        ))
     }
 
     /// Reads the value with a small grammar, or says what it should have been.
-    pub(crate) fn read<T>(
+    pub(crate) fn parse_with<T>(
         &self,
-        grammar: impl FnOnce(&str) -> Option<T>,
+        parser: impl FnOnce(&str) -> Option<T>,
         expected: &str,
     ) -> Result<T, Error> {
-        let problem = || self.wrong(format!("{:?} is not {expected}", self.value));
-        grammar(&self.value).ok_or_else(problem)
+        let problem = || self.error(format!("{:?} is not {expected}", self.value));
+        parser(&self.value).ok_or_else(problem)
     }
 }
 
@@ -57,18 +60,18 @@ impl<'a> Settings<'a> {
     /// named without a path are files in `secrets_dir`.
     pub(crate) fn new(environment: &'a dyn Environment, secrets_dir: &Path) -> Result<Self, Error> {
         let variables = Layered {
-            over: Default::default(),
-            under: environment,
+            overrides: Default::default(),
+            base: environment,
         };
         let mut settings = Self {
             variables,
             secrets_dir: secrets_dir.to_owned(),
         };
         if let Some(setting) = settings.value("CONFIG_ENV_FILE")
-            && let Some(text) = settings.file(&setting)?
+            && let Some(text) = settings.read_file(&setting)?
         {
-            let bad = |line| setting.wrong(format!("line {line} is not NAME=VALUE"));
-            settings.variables.over = parse_file(&text).map_err(bad)?;
+            let bad = |line| setting.error(format!("line {line} is not NAME=VALUE"));
+            settings.variables.overrides = parse_file(&text).map_err(bad)?;
         }
         Ok(settings)
     }
@@ -111,7 +114,7 @@ impl<'a> Settings<'a> {
     }
 
     /// A variable without prefix rules, such as `HOME`.
-    pub(crate) fn plain(&self, name: &str) -> Option<String> {
+    pub(crate) fn unprefixed(&self, name: &str) -> Option<String> {
         self.variables
             .variable(name)
             .filter(|value| !value.is_empty())
@@ -120,21 +123,21 @@ impl<'a> Settings<'a> {
     /// The value of a name, or the first line of the file that `<name>_FILE` tells. The file
     /// wins where it exists: images set both.
     pub(crate) fn value_or_file(&self, name: &str) -> Result<Option<Setting>, Error> {
-        self.value_or_part(name, |text| text.lines().next().unwrap_or_default())
+        self.value_or_file_with(name, |text| text.lines().next().unwrap_or_default())
     }
 
     /// The same with another part of the file.
-    pub(crate) fn value_or_part(
+    pub(crate) fn value_or_file_with(
         &self,
         name: &str,
         part: impl Fn(&str) -> &str,
     ) -> Result<Option<Setting>, Error> {
         if let Some(mut setting) = self.value(&format!("{name}_FILE"))
-            && let Some(text) = self.file(&setting)?
+            && let Some(text) = self.read_file(&setting)?
         {
             let part = part(&text).trim();
             if part.is_empty() {
-                return Err(setting.wrong(format!("{} is empty", setting.value)));
+                return Err(setting.error(format!("{} is empty", setting.value)));
             }
             setting.value = part.to_owned();
             return Ok(Some(setting));
@@ -144,7 +147,7 @@ impl<'a> Settings<'a> {
 
     /// Reads the file that a setting names: a path, or a name in the directory of secrets. A bare
     /// name without a file is no error, since images name secrets that nobody has to mount.
-    fn file(&self, setting: &Setting) -> Result<Option<String>, Error> {
+    fn read_file(&self, setting: &Setting) -> Result<Option<String>, Error> {
         let path = Path::new(&setting.value);
         let bare = !setting.value.contains('/');
         let path = if bare && !path.exists() {
@@ -155,7 +158,7 @@ impl<'a> Settings<'a> {
         match std::fs::read_to_string(&path) {
             Ok(text) => Ok(Some(text)),
             Err(error) if bare && error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(setting.wrong(format!("cannot read {}: {error}", path.display()))),
+            Err(error) => Err(setting.error(format!("cannot read {}: {error}", path.display()))),
         }
     }
 
@@ -174,18 +177,18 @@ impl<'a> Settings<'a> {
                 continue;
             };
             let value = self.variables.variable(&name).unwrap_or_default();
-            match standing(rest, &value) {
-                Standing::Read | Standing::Moot => {}
-                Standing::Later => {
+            match classify(rest, &value) {
+                Support::Supported | Support::Ignored => {}
+                Support::Warned => {
                     warnings.push(format!("{name} is ignored: its feature is not there yet"));
                 }
-                Standing::Needed if self.is_unmounted(&name, &value) => {}
-                Standing::Needed => {
+                Support::Rejected if self.is_unmounted(&name, &value) => {}
+                Support::Rejected => {
                     let problem = "its feature is not there yet, and serving without it would be \
                                    less safe than asked for: unset it to start";
                     return Err(Error::setting(name, problem));
                 }
-                Standing::Unknown => match misspelled(rest).filter(|_| prefix == "SARSEN_") {
+                Support::Unknown => match misspelled(rest).filter(|_| prefix == "SARSEN_") {
                     Some(known) => {
                         let problem = format!("no such setting; did you mean {prefix}{known}?");
                         return Err(Error::setting(name, problem));
@@ -251,8 +254,8 @@ mod tests {
         for name in ["SARSEN_STATEDIR", "SARSEN_ROOT_PASSWROD", "SARSEN_CERT_DIR"] {
             assert!(check(name, "x").is_err(), "{name}");
         }
-        let later = "MINIO_COMPRESSION_ENABLE is ignored: its feature is not there yet";
-        assert_eq!(check("MINIO_COMPRESSION_ENABLE", "on"), warned(later));
+        let unsupported = "MINIO_COMPRESSION_ENABLE is ignored: its feature is not there yet";
+        assert_eq!(check("MINIO_COMPRESSION_ENABLE", "on"), warned(unsupported));
         assert_eq!(check("MINIO_VOLUMES", "/d"), Ok(vec![]));
         assert_eq!(check("SARSEN_SERVICE_HOST", "10.0.0.7"), Ok(vec![]));
         for name in [
@@ -260,10 +263,10 @@ mod tests {
             "SARSEN_AUDIT_KAFKA_BROKERS",
             "MINIO_POLICY_PLUGIN_URL",
         ] {
-            let stop = check(name, "x").unwrap_err();
+            let error = check(name, "x").unwrap_err();
             assert!(
-                stop.starts_with(&format!("{name}: its feature is not there yet")),
-                "{stop}"
+                error.starts_with(&format!("{name}: its feature is not there yet")),
+                "{error}"
             );
         }
         assert_eq!(
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn our_name_wins_over_minios_and_empty_is_unset() {
+    fn sarsen_prefix_takes_precedence_and_empty_is_unset() {
         let variables = map(&[
             ("SARSEN_REGION", "a"),
             ("MINIO_REGION", "b"),

@@ -15,7 +15,7 @@ fn read(line: &str, pairs: &[(&str, &str)]) -> Result<Config, String> {
 }
 
 #[test]
-fn wrong_flags_stop_the_start_in_one_line() {
+fn rejects_invalid_flags() {
     let flags = [
         ("server --ftp address=:8021 /d", "--ftp: not implemented"),
         ("server --sftp address=:8022 /d", "--sftp: not implemented"),
@@ -38,7 +38,7 @@ fn wrong_flags_stop_the_start_in_one_line() {
 }
 
 #[test]
-fn what_minio_takes_starts() {
+fn accepts_minio_style_arguments() {
     let variables = [
         ("MINIO_DOMAIN", "S3.example.org:9000"),
         ("MINIO_PROMETHEUS_AUTH_TYPE", "PUBLIC"),
@@ -55,7 +55,7 @@ fn what_minio_takes_starts() {
 }
 
 #[test]
-fn wrong_variables_stop_the_start_in_one_line() {
+fn rejects_invalid_variables() {
     let variables = [
         ("SARSEN_DEV", "maybe", "\"maybe\" is not on or off"),
         ("MINIO_ADDRESS", "x", "\"x\" is not HOST:PORT or :PORT"),
@@ -118,9 +118,9 @@ fn wrong_variables_stop_the_start_in_one_line() {
 }
 
 #[test]
-fn an_upload_has_a_second_at_least() {
-    for end in ["EXPIRY", "CLEANUP_INTERVAL"] {
-        let name = format!("MINIO_API_STALE_UPLOADS_{end}");
+fn stale_upload_durations_must_be_at_least_one_second() {
+    for suffix in ["EXPIRY", "CLEANUP_INTERVAL"] {
+        let name = format!("MINIO_API_STALE_UPLOADS_{suffix}");
         for value in ["0", "999ms", "1y"] {
             let error = read("server /d", &[(&name, value)]).unwrap_err();
             let text = format!("{name}: \"{value}\" is not a duration such as 24h, ");
@@ -130,7 +130,7 @@ fn an_upload_has_a_second_at_least() {
 }
 
 #[test]
-fn a_bare_start_has_safe_defaults() {
+fn defaults_are_safe() {
     let config = read("server /d", &[]).unwrap();
     assert_eq!(
         config.address,
@@ -145,13 +145,13 @@ fn a_bare_start_has_safe_defaults() {
     );
     assert_eq!(config.metrics, MetricsAccess::Token);
     assert_eq!(config.warnings, Vec::<String>::new());
-    assert_eq!(config.pace, Pace::default());
-    assert_eq!(config.limits.head_wait, Duration::from_secs(10));
+    assert_eq!(config.maintenance, MaintenanceConfig::default());
+    assert_eq!(config.limits.header_timeout, Duration::from_secs(10));
     assert_eq!(config.output.filter, "info");
 }
 
 #[test]
-fn flags_and_variables_are_heard() {
+fn flags_and_variables_are_applied() {
     let variables = [
         ("MINIO_ROOT_USER", "admin"),
         ("MINIO_ROOT_PASSWORD", "123456789012"),
@@ -182,16 +182,16 @@ fn flags_and_variables_are_heard() {
     assert_eq!(config.region.as_deref(), Some("eu-1"));
     assert_eq!(config.domains, ["s3.example.org", "b.example.org"]);
     assert_eq!(config.limits.requests_max, Some(64));
-    let life = config.limits.session_life;
-    assert_eq!(life, Some(Duration::from_secs(12 * 3600)));
+    let lifetime = config.limits.session_duration;
+    assert_eq!(lifetime, Some(Duration::from_secs(12 * 3600)));
     assert_eq!(config.metrics, MetricsAccess::Public);
-    let pace = Pace {
-        scrub_every: Duration::from_secs(60 * 24 * 3600),
-        uploads_age_max: Duration::from_secs(36 * 3600),
-        expire_every: Duration::from_secs(90),
-        ..Pace::default()
+    let expected = MaintenanceConfig {
+        scrub_interval: Duration::from_secs(60 * 24 * 3600),
+        upload_max_age: Duration::from_secs(36 * 3600),
+        expiry_interval: Duration::from_secs(90),
+        ..MaintenanceConfig::default()
     };
-    assert_eq!(config.pace, pace);
+    assert_eq!(config.maintenance, expected);
     assert_eq!(config.output.format, LogFormat::Json);
     assert_eq!(config.output.banner, Banner::Anonymous);
     assert_eq!(config.output.filter, "debug");
@@ -206,12 +206,12 @@ fn flags_and_variables_are_heard() {
 }
 
 #[test]
-fn a_configuration_prints_no_secret() {
-    let hidden = "open-sesame-open-sesame";
+fn debug_output_hides_secrets() {
+    let secret = "open-sesame-open-sesame";
     let variables = [
         ("MINIO_ROOT_USER", "admin"),
-        ("MINIO_ROOT_PASSWORD", hidden),
+        ("MINIO_ROOT_PASSWORD", secret),
     ];
     let config = read("server /d", &variables).unwrap();
-    assert!(!format!("{config:?}").contains(hidden));
+    assert!(!format!("{config:?}").contains(secret));
 }

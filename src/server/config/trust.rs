@@ -2,42 +2,43 @@
 
 use std::time::Duration;
 
-use types::duration;
+use types::parse_duration;
 
 use crate::config::error::Error;
 use crate::config::settings::{Setting, Settings};
-use crate::config::values::switch;
-use crate::proxies::Proxies;
+use crate::config::values::parse_bool;
+use crate::proxies::TrustedProxies;
 
 /// Nodes hear from the ledger every second, and wait some seconds for another leader.
-const STALENESS_LEAST: Duration = Duration::from_secs(10);
+const STALENESS_MIN: Duration = Duration::from_secs(10);
 
 /// Whose word counts, and how long.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Trust {
+pub struct TrustConfig {
     /// The proxies that are believed who calls.
-    pub proxies: Proxies,
+    pub proxies: TrustedProxies,
     /// How long a node that is cut off may go by what it knows of users and policies; without it, for ever.
     pub staleness_max: Option<Duration>,
     /// Whether the APIs reject root, and its sessions and service accounts.
     pub root_disabled: bool,
 }
 
-pub(crate) fn read(settings: &Settings<'_>) -> Result<Trust, Error> {
+pub(crate) fn read(settings: &Settings<'_>) -> Result<TrustConfig, Error> {
     let proxies = |setting: Setting| {
         let expected = "a list of addresses and networks such as 10.0.0.0/8";
-        setting.read(Proxies::parse, expected)
+        setting.parse_with(TrustedProxies::parse, expected)
     };
     let staleness_max = |setting: Setting| {
-        let lasting = |text: &str| duration(text).filter(|time| *time >= STALENESS_LEAST);
-        setting.read(lasting, "a duration such as 5m, and at least 10s")
+        let parse_interval =
+            |text: &str| parse_duration(text).filter(|time| *time >= STALENESS_MIN);
+        setting.parse_with(parse_interval, "a duration such as 5m, and at least 10s")
     };
     let proxies = settings.value("TRUSTED_PROXIES").map(proxies);
     let staleness = settings.value("IDENTITY_MAX_STALENESS").map(staleness_max);
     let root_access = settings
         .value("API_ROOT_ACCESS")
-        .map(|setting| setting.read(switch, "on or off"));
-    Ok(Trust {
+        .map(|setting| setting.parse_with(parse_bool, "on or off"));
+    Ok(TrustConfig {
         root_disabled: root_access.transpose()? == Some(false),
         proxies: proxies.transpose()?.unwrap_or_default(),
         staleness_max: staleness.transpose()?,
@@ -51,21 +52,24 @@ mod tests {
 
     use super::*;
 
-    fn trust(name: &str, value: &str) -> Result<Trust, String> {
+    fn trust(name: &str, value: &str) -> Result<TrustConfig, String> {
         let variables = BTreeMap::from([(name.to_owned(), value.to_owned())]);
         let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
         read(&settings).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn nobody_is_trusted_unasked_and_what_is_no_network_stops_the_start() {
+    fn parses_proxies_and_staleness_limit() {
         let staleness_max = Some(Duration::from_secs(300));
-        let five = Trust {
+        let five = TrustConfig {
             staleness_max,
-            ..Trust::default()
+            ..TrustConfig::default()
         };
         assert_eq!(trust("SARSEN_IDENTITY_MAX_STALENESS", "5m"), Ok(five));
-        assert_eq!(trust("SARSEN_TRUSTED_PROXIES", ""), Ok(Trust::default()));
+        assert_eq!(
+            trust("SARSEN_TRUSTED_PROXIES", ""),
+            Ok(TrustConfig::default())
+        );
         assert!(trust("SARSEN_TRUSTED_PROXIES", "10.0.0.1, ::1").is_ok());
         for (name, value) in [
             ("SARSEN_IDENTITY_MAX_STALENESS", "5s"),

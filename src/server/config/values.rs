@@ -111,7 +111,7 @@ pub(crate) fn is_host(text: &str) -> bool {
 }
 
 /// Reads a switch: `on` or `off`, and what else people write.
-pub(crate) fn switch(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "yes" | "enable" | "enabled" => Some(true),
         "off" | "false" | "0" | "no" | "disable" | "disabled" => Some(false),
@@ -120,17 +120,17 @@ pub(crate) fn switch(text: &str) -> Option<bool> {
 }
 
 /// Reads names with commas in between.
-pub(crate) fn names(text: &str) -> BTreeSet<String> {
+pub(crate) fn parse_names(text: &str) -> BTreeSet<String> {
     let names = text.split(',').map(str::trim);
     let names = names.filter(|name| !name.is_empty());
     names.map(str::to_owned).collect()
 }
 
 /// Reads the URL of a web server.
-pub(crate) fn url(text: &str) -> Option<Uri> {
+pub(crate) fn parse_http_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
-    let is_web = matches!(url.scheme_str(), Some("http" | "https"));
-    (is_web && url.host().is_some()).then_some(url)
+    let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+    (is_http && url.host().is_some()).then_some(url)
 }
 
 #[cfg(test)]
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn secrets_do_not_print() {
         let cluster = SecretBytes::parse(&"41".repeat(32));
-        let shown = format!("{:?} {cluster:?}", Secret::new("AAAA"));
-        assert_eq!(shown, "(secret) Some((secret))");
+        let output = format!("{:?} {cluster:?}", Secret::new("AAAA"));
+        assert_eq!(output, "(secret) Some((secret))");
     }
 }

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::Uri;
-use types::duration;
+use types::parse_duration;
 
 use crate::config::error::Error;
-use crate::config::guests::authorities;
+use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::Settings;
-use crate::config::values::{Secret, switch};
+use crate::config::values::{Secret, parse_bool};
 
 /// How many records may wait in memory and on disk, where nobody says otherwise.
-const IN_MEMORY: usize = 10_000;
-const ON_DISK: usize = 100_000;
+const MEMORY_QUEUE_SIZE: usize = 10_000;
+const DISK_QUEUE_SIZE: usize = 100_000;
 
 /// Who is told of requests and logs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Webhooks {
     /// Of every line of the log.
     pub log: Vec<Webhook>,
     /// Files, and directories of files, with the authorities by whom they may be certified.
-    pub authorities: Vec<PathBuf>,
+    pub ca_paths: Vec<PathBuf>,
 }
 
 /// Somebody who takes records in JSON.
@@ -48,52 +48,57 @@ pub struct Webhook {
     /// How often a record is sent again that is not taken. Without it: until it is.
     pub retries_max: Option<u32>,
     /// How long to wait before that.
-    pub pause: Duration,
+    pub retry_interval: Duration,
     /// How long an answer may take.
-    pub wait: Duration,
+    pub timeout: Duration,
 }
 
 pub(crate) fn read(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Webhooks, Error> {
     Ok(Webhooks {
-        audit: family(settings, "AUDIT_WEBHOOK")?,
+        audit: read_targets(settings, "AUDIT_WEBHOOK")?,
         audit_file: settings.value("AUDIT_FILE").map(|file| file.value.into()),
-        log: family(settings, "LOGGER_WEBHOOK")?,
-        authorities: authorities(settings, certs_dir)?,
+        log: read_targets(settings, "LOGGER_WEBHOOK")?,
+        ca_paths: trusted_ca_paths(settings, certs_dir)?,
     })
 }
 
-fn family(settings: &Settings<'_>, family: &str) -> Result<Vec<Webhook>, Error> {
-    let mut targets = settings.targets(&format!("{family}_ENABLE"));
-    targets.extend(settings.targets(&format!("{family}_ENDPOINT")));
+fn read_targets(settings: &Settings<'_>, prefix: &str) -> Result<Vec<Webhook>, Error> {
+    let mut targets = settings.targets(&format!("{prefix}_ENABLE"));
+    targets.extend(settings.targets(&format!("{prefix}_ENDPOINT")));
     let targets = targets.into_iter();
-    let webhooks = targets.map(|target| webhook(settings, family, &target));
+    let webhooks = targets.map(|target| read_target(settings, prefix, &target));
     webhooks.filter_map(Result::transpose).collect()
 }
 
 /// One member of a family, unless it is switched off.
-fn webhook(settings: &Settings<'_>, family: &str, target: &str) -> Result<Option<Webhook>, Error> {
-    let name = |what: &str| format!("{family}_{what}{target}");
-    let value = |what: &str| settings.value(&name(what));
+fn read_target(
+    settings: &Settings<'_>,
+    prefix: &str,
+    target: &str,
+) -> Result<Option<Webhook>, Error> {
+    let name = |option: &str| format!("{prefix}_{option}{target}");
+    let value = |option: &str| settings.value(&name(option));
     let enable = value("ENABLE");
     if let Some(enable) = &enable
-        && !enable.read(switch, "on or off")?
+        && !enable.parse_with(parse_bool, "on or off")?
     {
         return Ok(None);
     }
     let Some(endpoint) = value("ENDPOINT") else {
-        return enable.map_or(Ok(None), |enable| Err(enable.alone(&name("ENDPOINT"))));
+        return enable.map_or(Ok(None), |enable| Err(enable.requires(&name("ENDPOINT"))));
     };
     let url = |text: &str| {
         let url: Uri = text.parse().ok()?;
-        let is_web = matches!(url.scheme_str(), Some("http" | "https"));
-        (is_web && url.host().is_some()).then_some(url)
+        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+        (is_http && url.host().is_some()).then_some(url)
     };
-    let time = |what: &str, default: u64| match value(what) {
-        Some(setting) => setting.read(duration, "a duration such as 5s"),
+    let time = |option: &str, default: u64| match value(option) {
+        Some(setting) => setting.parse_with(parse_duration, "a duration such as 5s"),
         None => Ok(Duration::from_secs(default)),
     };
-    let count = |what: &str| {
-        let count = value(what).map(|setting| setting.read(|text| text.parse().ok(), "a number"));
+    let count = |option: &str| {
+        let count =
+            value(option).map(|setting| setting.parse_with(|text| text.parse().ok(), "a number"));
         count
             .transpose()
             .map(|count: Option<u32>| count.filter(|count| *count > 0))
@@ -101,27 +106,27 @@ fn webhook(settings: &Settings<'_>, family: &str, target: &str) -> Result<Option
     let certificate = match (value("CLIENT_CERT"), value("CLIENT_KEY")) {
         (Some(certificate), Some(key)) => Some((certificate.value.into(), key.value.into())),
         (None, None) => None,
-        (Some(one), None) => return Err(one.alone(&name("CLIENT_KEY"))),
-        (None, Some(one)) => return Err(one.alone(&name("CLIENT_CERT"))),
+        (Some(lone), None) => return Err(lone.requires(&name("CLIENT_KEY"))),
+        (None, Some(lone)) => return Err(lone.requires(&name("CLIENT_CERT"))),
     };
-    let size = |what: &str| count(what).map(|size| usize::try_from(size?).ok());
+    let size = |option: &str| count(option).map(|size| usize::try_from(size?).ok());
     let queue_dir = value("QUEUE_DIR").map(|setting| PathBuf::from(setting.value));
-    let usual = if queue_dir.is_some() || family == "AUDIT_WEBHOOK" {
-        ON_DISK
+    let default_size = if queue_dir.is_some() || prefix == "AUDIT_WEBHOOK" {
+        DISK_QUEUE_SIZE
     } else {
-        IN_MEMORY
+        MEMORY_QUEUE_SIZE
     };
     Ok(Some(Webhook {
-        name: format!("{}{target}", family.to_ascii_lowercase()),
-        endpoint: endpoint.read(url, "a URL of http or https")?,
+        name: format!("{}{target}", prefix.to_ascii_lowercase()),
+        endpoint: endpoint.parse_with(url, "a URL of http or https")?,
         token: value("AUTH_TOKEN").map(|token| Secret::new(token.value)),
         certificate,
         batch_size: size("BATCH_SIZE")?.unwrap_or(1),
-        queue_size: size("QUEUE_SIZE")?.unwrap_or(usual),
+        queue_size: size("QUEUE_SIZE")?.unwrap_or(default_size),
         queue_dir,
         retries_max: count("MAX_RETRY")?,
-        pause: time("RETRY_INTERVAL", 3)?,
-        wait: time("HTTP_TIMEOUT", 5)?,
+        retry_interval: time("RETRY_INTERVAL", 3)?,
+        timeout: time("HTTP_TIMEOUT", 5)?,
     }))
 }
 
@@ -136,7 +141,7 @@ mod tests {
         let name = |name: &str| format!("MINIO_AUDIT_WEBHOOK_{name}");
         let pairs = pairs
             .iter()
-            .map(|(of, value)| (name(of), (*value).to_owned()));
+            .map(|(key, value)| (name(key), (*value).to_owned()));
         let variables: BTreeMap<String, String> = pairs.collect();
         let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
         settings.check_names().map_err(|error| error.to_string())?;
@@ -147,7 +152,7 @@ mod tests {
     #[test]
     fn each_target_has_its_own_variables() {
         let url = "http://a:1/x";
-        let two = audits(&[
+        let hooks = audits(&[
             ("ENABLE_A", "on"),
             ("ENDPOINT_A", url),
             ("AUTH_TOKEN_A", "Bearer canary"),
@@ -157,18 +162,21 @@ mod tests {
             ("ENABLE_B", "off"),
             ("ENDPOINT_B", url),
         ]);
-        let two = two.unwrap();
-        let names: Vec<&str> = two.iter().map(|hook| hook.name.as_str()).collect();
+        let hooks = hooks.unwrap();
+        let names: Vec<&str> = hooks.iter().map(|hook| hook.name.as_str()).collect();
         assert_eq!(names, ["audit_webhook", "audit_webhook_A"]);
-        assert_eq!((two[0].queue_size, two[1].queue_size), (ON_DISK, 7));
-        assert!(two[0].queue_dir.is_none() && two[1].queue_dir.is_some());
-        assert!(two[0].token.is_none() && two[1].token.is_some());
-        assert!(!format!("{two:?}").contains("canary"));
+        assert_eq!(
+            (hooks[0].queue_size, hooks[1].queue_size),
+            (DISK_QUEUE_SIZE, 7)
+        );
+        assert!(hooks[0].queue_dir.is_none() && hooks[1].queue_dir.is_some());
+        assert!(hooks[0].token.is_none() && hooks[1].token.is_some());
+        assert!(!format!("{hooks:?}").contains("canary"));
     }
 
     #[test]
-    fn half_a_target_is_refused() {
-        for (wrong, told) in [
+    fn rejects_incomplete_or_invalid_target() {
+        for (invalid, expected) in [
             (&[("ENABLE_A", "on")][..], "AUDIT_WEBHOOK_ENDPOINT_A"),
             (&[("ENDPOINT_A", "log:1")], "a URL"),
             (
@@ -180,8 +188,8 @@ mod tests {
                 "a duration",
             ),
         ] {
-            let error = audits(wrong).unwrap_err();
-            assert!(error.contains(told), "{error}");
+            let error = audits(invalid).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

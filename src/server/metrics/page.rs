@@ -85,14 +85,14 @@ impl Page {
 
     fn write_sample(&mut self, name: &str, labels: &[(&str, &str)], value: &dyn Display) {
         self.text.push_str(name);
-        let mut mark = '{';
+        let mut separator = '{';
         for (label, text) in labels
             .iter()
             .copied()
             .chain([("server", self.server.as_str())])
         {
-            self.text.push(mark);
-            mark = ',';
+            self.text.push(separator);
+            separator = ',';
             self.text.push_str(label);
             self.text.push_str("=\"");
             for c in text.chars() {

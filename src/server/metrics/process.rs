@@ -8,7 +8,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// One look at a process. What the system does not tell is zero.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Process {
+pub(crate) struct ProcessStats {
     pub(crate) cpu_seconds: f64,
     pub(crate) resident_bytes: u64,
     pub(crate) virtual_bytes: u64,
@@ -20,14 +20,14 @@ pub(crate) struct Process {
     pub(crate) write_calls: u64,
 }
 
-impl Process {
+impl ProcessStats {
     /// Reads a directory such as `/proc/self`.
     pub(crate) fn read(directory: &Path) -> Self {
         let text = |name: &str| fs::read_to_string(directory.join(name)).unwrap_or_default();
         let (stat, status, io, limits) = (text("stat"), text("status"), text("io"), text("limits"));
         // The name of the program, in brackets, may hold blanks: what follows it does not.
         let after = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let ticks = |place: usize| number(after.split_whitespace().nth(place)) as f64;
+        let ticks = |index: usize| number(after.split_whitespace().nth(index)) as f64;
         let field = |text: &str, name: &str| {
             number(
                 text.lines()
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_read_whatever_its_name_is() {
+    fn parses_stat_with_parentheses_in_command_name() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         write(
@@ -76,7 +76,7 @@ mod tests {
         );
         fs::create_dir(dir.path().join("fd")).unwrap();
         fs::write(dir.path().join("fd/0"), "").unwrap();
-        let expected = Process {
+        let expected = ProcessStats {
             cpu_seconds: 3.0,
             resident_bytes: 1 << 20,
             virtual_bytes: 2 << 20,
@@ -87,7 +87,10 @@ mod tests {
             read_calls: 7,
             write_calls: 8,
         };
-        assert_eq!(Process::read(dir.path()), expected);
-        assert_eq!(Process::read(Path::new("/nowhere")), Process::default());
+        assert_eq!(ProcessStats::read(dir.path()), expected);
+        assert_eq!(
+            ProcessStats::read(Path::new("/nowhere")),
+            ProcessStats::default()
+        );
     }
 }

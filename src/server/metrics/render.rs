@@ -8,59 +8,59 @@ use std::time::UNIX_EPOCH;
 
 use crate::admission::{AdmissionControl, Limit};
 use crate::health::SetHealth;
-use crate::metrics::facts::{DriveFacts, Facts, HealFacts, Section};
 use crate::metrics::page::{Kind, Page};
-use crate::metrics::process::Process;
-use crate::metrics::{Calls, Metrics, TTFB_SECONDS};
-use crate::outbox::OutboxFacts;
+use crate::metrics::process::ProcessStats;
+use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
+use crate::metrics::{ApiStats, Metrics, TTFB_SECONDS};
+use crate::outbox::OutboxStats;
 
 /// Writes a page of metrics.
-pub(crate) fn render(section: Section, metrics: &Metrics, facts: &Facts) -> String {
+pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
     let mut page = match section {
-        Section::V3(Some(path)) => Page::v3(&facts.server, path),
-        _ => Page::new(&facts.server),
+        Section::V3(Some(path)) => Page::v3(&snapshot.server, path),
+        _ => Page::new(&snapshot.server),
     };
-    write_section(&mut page, section, metrics, facts);
+    write_section(&mut page, section, metrics, snapshot);
     page.into_text()
 }
 
-fn write_section(page: &mut Page, section: Section, metrics: &Metrics, facts: &Facts) {
+fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) {
     match section {
         Section::V3(None) => {}
         Section::V3(Some(_)) => {
             for section in [Section::Cluster, Section::Node, Section::Bucket] {
-                write_section(page, section, metrics, facts);
+                write_section(page, section, metrics, snapshot);
             }
         }
         Section::Cluster => {
             software(page);
-            cluster(page, facts);
-            facts.state_usage.write(page);
-            if let Some(usage) = &facts.usage {
-                usage.write_sums(page);
+            cluster(page, snapshot);
+            snapshot.state_usage.write(page);
+            if let Some(usage) = &snapshot.usage {
+                usage.write_totals(page);
             }
-            keys(page, &facts.keys);
-            node_ca(page, facts.node_ca);
+            kms_health(page, &snapshot.keys);
+            node_ca(page, snapshot.node_ca);
             requests(page, metrics);
         }
         Section::Node => {
             software(page);
             node_process(page, metrics);
-            certificate(page, facts);
-            gossip(page, facts);
-            drives(page, facts);
+            certificate(page, snapshot);
+            gossip(page, snapshot);
+            drives(page, snapshot);
             requests(page, metrics);
-            audit(page, &facts.audit);
-            sign_ins(page, &facts.failed_sign_ins, facts.delayed_sign_ins);
+            audit(page, &snapshot.audit);
+            auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);
         }
         Section::Bucket => {
             software(page);
-            contents(page, facts);
-            if let Some(usage) = &facts.usage {
-                usage.write_each(page);
+            cluster_state_metrics(page, snapshot);
+            if let Some(usage) = &snapshot.usage {
+                usage.write_per_bucket(page);
             }
         }
-        Section::Resource => drives(page, facts),
+        Section::Resource => drives(page, snapshot),
     }
 }
 
@@ -70,94 +70,97 @@ fn software(page: &mut Page) {
     page.sample(name, &[("version", env!("CARGO_PKG_VERSION"))], 1);
 }
 
-fn certificate(page: &mut Page, facts: &Facts) {
-    if let Some(expiry_s) = facts.certificate_expiry_s {
+fn certificate(page: &mut Page, snapshot: &MetricsSnapshot) {
+    if let Some(expiry_s) = snapshot.certificate_expiry_s {
         let name = "sarsen_certificate_expiry_timestamp_seconds";
         let help = "When the first of this node's certificates expires.";
         page.single(name, Kind::Gauge, help, expiry_s);
     }
 }
 
-fn gossip(page: &mut Page, facts: &Facts) {
+fn gossip(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "sarsen_gossip_refused_total";
     let help = "Messages of gossip that were malformed, too long, or of a stranger.";
-    page.single(name, Kind::Counter, help, facts.gossip_refused);
+    page.single(name, Kind::Counter, help, snapshot.gossip_rejected);
 }
 
 fn requests(page: &mut Page, metrics: &Metrics) {
-    let calls = metrics
-        .calls
+    let stats = metrics
+        .by_api
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    type Count = fn(&Calls) -> u64;
+    type Count = fn(&ApiStats) -> u64;
     let families: [(&str, &str, Count); 4] = [
         (
             "minio_s3_requests_total",
             "S3 requests answered.",
-            |calls| calls.all,
+            |stats| stats.total,
         ),
         (
             "minio_s3_requests_errors_total",
             "S3 requests answered with an error.",
-            |calls| calls.client_errors + calls.server_errors,
+            |stats| stats.client_errors + stats.server_errors,
         ),
         (
             "minio_s3_requests_4xx_errors_total",
             "S3 requests answered with 4xx.",
-            |calls| calls.client_errors,
+            |stats| stats.client_errors,
         ),
         (
             "minio_s3_requests_5xx_errors_total",
             "S3 requests answered with 5xx, or whose answer broke off.",
-            |calls| calls.server_errors,
+            |stats| stats.server_errors,
         ),
     ];
     for (name, help, count) in families {
         page.family(name, Kind::Counter, help);
-        for (api, calls) in &calls {
-            page.sample(name, &[("api", &page.operation_label(api))], count(calls));
+        for (api, stats) in &stats {
+            page.sample(name, &[("api", &page.operation_label(api))], count(stats));
         }
     }
-    first_bytes(page, &calls);
+    ttfb(page, &stats);
     traffic(page, metrics);
     admission(page, &metrics.admission);
 }
 
-fn keys(page: &mut Page, health: &kms::Health) {
-    let (help, works) = ("Whether the default key works.", health.trouble.is_none());
+fn kms_health(page: &mut Page, health: &kms::KeySourceHealth) {
+    let (help, is_online) = (
+        "Whether the default key works.",
+        health.last_error.is_none(),
+    );
     page.single(
         "minio_cluster_kms_online",
         Kind::Gauge,
         help,
-        u8::from(works),
+        u8::from(is_online),
     );
-    for (name, how, count) in [
+    for (name, outcome, count) in [
         ("success", "succeeded", health.succeeded),
-        ("error", "were refused", health.refused),
+        ("error", "were refused", health.rejected),
         ("failure", "got no answer", health.failed),
     ] {
         let name = format!("minio_cluster_kms_request_{name}");
-        let help = format!("Requests to key sources that {how}.");
+        let help = format!("Requests to key sources that {outcome}.");
         page.single(&name, Kind::Counter, &help, count);
     }
 }
 
 /// No histogram of Prometheus, whose samples have other names: queries are written for this one.
-fn first_bytes(page: &mut Page, calls: &BTreeMap<&'static str, Calls>) {
+fn ttfb(page: &mut Page, stats: &BTreeMap<&'static str, ApiStats>) {
     let name = "minio_s3_requests_ttfb_seconds_distribution";
     let help = "Answers whose first byte took so many seconds at most.";
     page.family(name, Kind::Counter, help);
-    for (api, calls) in calls {
+    for (api, stats) in stats {
         let api = page.operation_label(api);
-        for (bound, within) in TTFB_SECONDS.iter().zip(calls.ttfb) {
+        for (bound, within) in TTFB_SECONDS.iter().zip(stats.ttfb) {
             page.sample(
                 name,
                 &[("api", &api), ("le", &format!("{bound:.3}"))],
                 within,
             );
         }
-        page.sample(name, &[("api", &api), ("le", "+Inf")], calls.all);
+        page.sample(name, &[("api", &api), ("le", "+Inf")], stats.total);
     }
 }
 
@@ -214,15 +217,15 @@ fn admission(page: &mut Page, control: &AdmissionControl) {
     }
 }
 
-fn cluster(page: &mut Page, facts: &Facts) {
-    let drives = || facts.drives.iter().chain(&facts.other_drives);
+fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
+    let drives = || snapshot.drives.iter().chain(&snapshot.remote_drives);
     let online = drives().filter(|drive| drive.online).count();
-    let (all, (living, nodes)) = (drives().count(), facts.nodes);
-    let sum = |bytes: fn(&DriveFacts) -> u64| -> u64 { drives().map(bytes).sum() };
-    let healthy = facts.health.is_writable();
+    let (all, (online_nodes, nodes)) = (drives().count(), snapshot.nodes);
+    let sum = |bytes: fn(&DriveSnapshot) -> u64| -> u64 { drives().map(bytes).sum() };
+    let healthy = snapshot.health.is_writable();
     // Of each set's bytes, the part that is not parity, as far as nobody asks for another class.
-    let usable = |bytes: fn(&DriveFacts) -> u64| -> u64 {
-        let part = |drive: &DriveFacts| {
+    let usable = |bytes: fn(&DriveSnapshot) -> u64| -> u64 {
+        let part = |drive: &DriveSnapshot| {
             let geometry = drive.geometry;
             bytes(drive) / geometry.drives() as u64 * geometry.data() as u64
         };
@@ -247,12 +250,12 @@ fn cluster(page: &mut Page, facts: &Facts) {
     gauge(
         "minio_cluster_nodes_online_total",
         "Nodes that answer.",
-        living as u64,
+        online_nodes as u64,
     );
     gauge(
         "minio_cluster_nodes_offline_total",
         "Nodes that do not answer.",
-        nodes.saturating_sub(living) as u64,
+        nodes.saturating_sub(online_nodes) as u64,
     );
     gauge(
         "minio_cluster_health_status",
@@ -279,21 +282,21 @@ fn cluster(page: &mut Page, facts: &Facts) {
         "Free on all drives without parity.",
         usable(|drive| drive.free_bytes),
     );
-    erasure_sets(page, &facts.health.sets);
-    contents(page, facts);
-    joining(page, facts);
-    heal(page, facts.heal);
+    erasure_sets(page, &snapshot.health.sets);
+    cluster_state_metrics(page, snapshot);
+    rebuilding_drives(page, snapshot);
+    heal(page, snapshot.heal);
 }
 
 /// A family of samples, one of each who is told of requests: its name, kind, help and value.
-type AuditFamily = (&'static str, Kind, &'static str, fn(&OutboxFacts) -> u64);
+type AuditFamily = (&'static str, Kind, &'static str, fn(&OutboxStats) -> u64);
 
 const AUDIT_FAMILIES: [AuditFamily; 3] = [
     (
         "minio_audit_total_messages",
         Kind::Counter,
         "Records of requests.",
-        |outbox| outbox.all,
+        |outbox| outbox.total,
     ),
     (
         "minio_audit_failed_messages",
@@ -305,11 +308,11 @@ const AUDIT_FAMILIES: [AuditFamily; 3] = [
         "minio_audit_target_queue_length",
         Kind::Gauge,
         "Records that wait.",
-        |outbox| outbox.waiting,
+        |outbox| outbox.queued,
     ),
 ];
 
-fn audit(page: &mut Page, outboxes: &[OutboxFacts]) {
+fn audit(page: &mut Page, outboxes: &[OutboxStats]) {
     let families = AUDIT_FAMILIES.iter().filter(|_| !outboxes.is_empty());
     for (name, kind, help, value) in families {
         page.family(name, *kind, help);
@@ -319,7 +322,7 @@ fn audit(page: &mut Page, outboxes: &[OutboxFacts]) {
     }
 }
 
-fn sign_ins(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
+fn auth_failures(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
     let help = "Sign-ins that were delayed after failures from their address.";
     page.single(
         "sarsen_delayed_sign_ins_total",
@@ -337,7 +340,7 @@ fn sign_ins(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
     }
 }
 
-fn heal(page: &mut Page, heal: HealFacts) {
+fn heal(page: &mut Page, heal: HealSnapshot) {
     let mut counter = |name, help, value: u64| page.single(name, Kind::Counter, help, value);
     counter(
         "minio_heal_objects_total",
@@ -352,7 +355,7 @@ fn heal(page: &mut Page, heal: HealFacts) {
     counter(
         "sarsen_bad_shards_total",
         "Shards found missing or damaged by reads.",
-        heal.bad,
+        heal.bad_shards,
     );
     counter(
         "sarsen_versions_reencoded_total",
@@ -383,36 +386,36 @@ fn heal(page: &mut Page, heal: HealFacts) {
     gauge(
         "sarsen_healed",
         "1 if the last recounts of all nodes found all objects whole on all drives.",
-        u64::from(heal.whole),
+        u64::from(heal.complete),
     );
     gauge(
         "sarsen_recount_objects",
         "Objects that the recount at hand has seen.",
-        heal.recount.seen,
+        heal.scan.scanned,
     );
     gauge(
         "sarsen_recount_objects_expected",
         "About how many objects a recount sees.",
-        heal.recount.expected,
+        heal.scan.expected,
     );
-    if let Some(left_s) = heal.recount.left_s {
+    if let Some(left_s) = heal.scan.remaining_secs {
         let help = "How long the recount at hand will take, at its pace so far.";
         gauge("sarsen_recount_seconds_left", help, left_s);
     }
 }
 
-fn joining(page: &mut Page, facts: &Facts) {
-    let joining: usize = facts.health.sets.iter().map(|set| set.healing).sum();
+fn rebuilding_drives(page: &mut Page, snapshot: &MetricsSnapshot) {
+    let count: usize = snapshot.health.sets.iter().map(|set| set.healing).sum();
     page.single(
         "sarsen_drives_joining",
         Kind::Gauge,
         "Drives that are being rebuilt and do not vote.",
-        joining as u64,
+        count as u64,
     );
 }
 
 /// A family of samples, one of each drive: its name, kind, help and value.
-type DriveFamily = (&'static str, Kind, &'static str, fn(&DriveFacts) -> u64);
+type DriveFamily = (&'static str, Kind, &'static str, fn(&DriveSnapshot) -> u64);
 
 const DRIVE_FAMILIES: [DriveFamily; 13] = [
     (
@@ -479,7 +482,7 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
         "sarsen_node_drive_returns_total",
         Kind::Counter,
         "How often a drive was taken back, or another one in its place, without a restart.",
-        |drive| drive.returns,
+        |drive| drive.reattachments,
     ),
     (
         "sarsen_node_drive_repairs_total",
@@ -495,7 +498,13 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
     ),
 ];
 
-fn drive_sample(page: &mut Page, name: &str, drive: &DriveFacts, api: Option<&str>, value: u128) {
+fn drive_sample(
+    page: &mut Page,
+    name: &str,
+    drive: &DriveSnapshot,
+    api: Option<&str>,
+    value: u128,
+) {
     let (pool, set, index) = drive.position;
     let position = [pool, set, index.into()].map(|number| number.to_string());
     let mut labels = vec![("drive", drive.path.as_str())];
@@ -507,10 +516,10 @@ fn drive_sample(page: &mut Page, name: &str, drive: &DriveFacts, api: Option<&st
     page.sample(name, &labels, value);
 }
 
-fn drives(page: &mut Page, facts: &Facts) {
+fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
     for (name, kind, help, value) in DRIVE_FAMILIES {
         page.family(name, kind, help);
-        for drive in &facts.drives {
+        for drive in &snapshot.drives {
             drive_sample(page, name, drive, None, value(drive).into());
         }
     }
@@ -520,7 +529,7 @@ fn drives(page: &mut Page, facts: &Facts) {
         Kind::Gauge,
         "Mean latency in the last minute, in microseconds.",
     );
-    for drive in &facts.drives {
+    for drive in &snapshot.drives {
         for (api, latency) in [
             ("storage.Read", drive.read_latency),
             ("storage.Write", drive.write_latency),
@@ -528,7 +537,7 @@ fn drives(page: &mut Page, facts: &Facts) {
             drive_sample(page, name, drive, Some(api), latency.as_micros());
         }
     }
-    let online = facts.drives.iter().filter(|drive| drive.online).count();
+    let online = snapshot.drives.iter().filter(|drive| drive.online).count();
     let mut gauge = |name, help, value: usize| page.single(name, Kind::Gauge, help, value);
     gauge(
         "minio_node_drive_online_total",
@@ -538,61 +547,66 @@ fn drives(page: &mut Page, facts: &Facts) {
     gauge(
         "minio_node_drive_offline_total",
         "Drives of this node that do not.",
-        facts.drives.len() - online,
+        snapshot.drives.len() - online,
     );
     gauge(
         "minio_node_drive_total",
         "Drives of this node.",
-        facts.drives.len(),
+        snapshot.drives.len(),
     );
 }
 
-fn contents(page: &mut Page, facts: &Facts) {
+fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "minio_cluster_bucket_total";
-    page.single(name, Kind::Gauge, "Buckets.", facts.buckets as u64);
+    page.single(name, Kind::Gauge, "Buckets.", snapshot.buckets as u64);
     let (name, help) = (
         "sarsen_slots_moving",
         "Slots, of 1024, whose keys move to another pool.",
     );
-    page.single(name, Kind::Gauge, help, facts.moving as u64);
+    page.single(name, Kind::Gauge, help, snapshot.slots_moving as u64);
     let help = "Pools in use that have an erasure set without read quorum.";
-    let unavailable = facts.health.unavailable_pools().len() as u64;
+    let unavailable = snapshot.health.unavailable_pools().len() as u64;
     page.single("sarsen_pools_unavailable", Kind::Gauge, help, unavailable);
     let help = "Keys that this node has moved to another pool.";
-    page.single("sarsen_keys_moved_total", Kind::Counter, help, facts.moved);
+    page.single(
+        "sarsen_keys_moved_total",
+        Kind::Counter,
+        help,
+        snapshot.keys_moved,
+    );
     let (name, help) = (
         "sarsen_ledger_age_seconds",
         "For how long this node may have missed changes of users, policies and buckets.",
     );
-    page.single(name, Kind::Gauge, help, facts.unheard_s);
+    page.single(name, Kind::Gauge, help, snapshot.staleness_secs);
     let (name, help) = ("sarsen_ledger_leader", "1 if this node leads the ledger.");
-    page.single(name, Kind::Gauge, help, u8::from(facts.leads));
+    page.single(name, Kind::Gauge, help, u8::from(snapshot.is_leader));
     let help = "1 if offline drives keep this node from storing the cluster state.";
     page.single(
         "sarsen_cluster_state_degraded",
         Kind::Gauge,
         help,
-        u8::from(facts.state_degraded),
+        u8::from(snapshot.state_degraded),
     );
     let help = "1 if the root credential configured on this node is not in effect.";
     page.single(
         "sarsen_root_credential_mismatch",
         Kind::Gauge,
         help,
-        u8::from(facts.root_mismatch),
+        u8::from(snapshot.root_mismatch),
     );
     let name = "sarsen_cluster_state_snapshot_bytes";
     let help = "Uncompressed size of this node's last snapshot of the cluster state.";
-    page.single(name, Kind::Gauge, help, facts.snapshots.bytes as u64);
+    page.single(name, Kind::Gauge, help, snapshot.snapshots.bytes as u64);
     let name = "sarsen_cluster_state_log_entries";
     let help = "Cluster state changes that this node has applied since its last snapshot.";
-    page.single(name, Kind::Gauge, help, facts.snapshots.log_entries);
+    page.single(name, Kind::Gauge, help, snapshot.snapshots.log_entries);
     let name = "sarsen_cluster_state_snapshot_failures_total";
     let help = "Failed attempts of this node to store a snapshot of the cluster state.";
-    page.single(name, Kind::Counter, help, facts.snapshots.failures);
+    page.single(name, Kind::Counter, help, snapshot.snapshots.failures);
 }
 
-fn node_ca(page: &mut Page, version: ledger::CaVersion) {
+fn node_ca(page: &mut Page, version: cluster_state::CaVersion) {
     let help = "Rotations of the node CA that this node has started or completed.";
     page.single(
         "sarsen_node_ca_generation",
@@ -601,7 +615,7 @@ fn node_ca(page: &mut Page, version: ledger::CaVersion) {
         version.generation(),
     );
     let help = "1 while this node trusts both the old and the new node CA.";
-    let is_rotating = version.phase() != ledger::CaPhase::Complete;
+    let is_rotating = version.phase() != cluster_state::CaPhase::Complete;
     page.single(
         "sarsen_node_ca_rotating",
         Kind::Gauge,
@@ -646,11 +660,11 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
             usize::from(set.is_writable())
         }),
     ];
-    for (end, help, value) in families {
-        let name = format!("minio_cluster_health_erasure_set_{end}");
+    for (suffix, help, value) in families {
+        let name = format!("minio_cluster_health_erasure_set_{suffix}");
         page.family(&name, Kind::Gauge, help);
         for set in sets {
-            let (pool, number) = (set.at.0.to_string(), set.at.1.to_string());
+            let (pool, number) = (set.id.0.to_string(), set.id.1.to_string());
             let labels = [("pool", pool.as_str()), ("set", number.as_str())];
             page.sample(&name, &labels, value(set));
         }
@@ -658,7 +672,7 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
 }
 
 fn node_process(page: &mut Page, metrics: &Metrics) {
-    let process = Process::read(Path::new("/proc/self"));
+    let process = ProcessStats::read(Path::new("/proc/self"));
     let started = metrics
         .started_at
         .duration_since(UNIX_EPOCH)

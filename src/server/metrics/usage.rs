@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::Holdings;
+use types::BucketUsage;
 
 use crate::metrics::page::{Kind, Page};
 
@@ -12,35 +12,37 @@ pub(crate) struct Usage {
     /// How long ago that was. Nothing is counted while nothing is written.
     pub(crate) age: Duration,
     /// Each of them.
-    pub(crate) buckets: Vec<BucketUsage>,
+    pub(crate) buckets: Vec<BucketMetrics>,
 }
 
 /// One bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct BucketUsage {
+pub(crate) struct BucketMetrics {
     pub(crate) name: String,
-    pub(crate) held: Holdings,
+    pub(crate) usage: BucketUsage,
     /// How many bytes it may hold.
     pub(crate) quota: Option<u64>,
 }
 
 /// The end of a family's name, its help and its value.
-type Family = (&'static str, &'static str, fn(&Holdings) -> u64);
+type Family = (&'static str, &'static str, fn(&BucketUsage) -> u64);
 
 const FAMILIES: [Family; 4] = [
-    ("total_bytes", "Bytes of all versions.", |held| held.bytes),
-    ("object_total", "Objects.", |held| held.objects),
-    ("version_total", "Versions.", |held| held.versions),
-    ("deletemarker_total", "Delete markers.", |held| held.markers),
+    ("total_bytes", "Bytes of all versions.", |usage| usage.bytes),
+    ("object_total", "Objects.", |usage| usage.objects),
+    ("version_total", "Versions.", |usage| usage.versions),
+    ("deletemarker_total", "Delete markers.", |usage| {
+        usage.delete_markers
+    }),
 ];
 
 impl Usage {
     /// All buckets together.
-    pub(super) fn write_sums(&self, page: &mut Page) {
-        for (end, help, value) in FAMILIES {
-            let sum: u64 = self.buckets.iter().map(|bucket| value(&bucket.held)).sum();
+    pub(super) fn write_totals(&self, page: &mut Page) {
+        for (suffix, help, value) in FAMILIES {
+            let sum: u64 = self.buckets.iter().map(|bucket| value(&bucket.usage)).sum();
             page.single(
-                &format!("minio_cluster_usage_{end}"),
+                &format!("minio_cluster_usage_{suffix}"),
                 Kind::Gauge,
                 help,
                 sum,
@@ -52,8 +54,8 @@ impl Usage {
     }
 
     /// Bucket by bucket.
-    pub(super) fn write_each(&self, page: &mut Page) {
-        let mut family = |name: &str, help, value: &dyn Fn(&BucketUsage) -> Option<u64>| {
+    pub(super) fn write_per_bucket(&self, page: &mut Page) {
+        let mut family = |name: &str, help, value: &dyn Fn(&BucketMetrics) -> Option<u64>| {
             page.family(name, Kind::Gauge, help);
             for bucket in &self.buckets {
                 if let Some(value) = value(bucket) {
@@ -61,9 +63,9 @@ impl Usage {
                 }
             }
         };
-        for (end, help, value) in FAMILIES {
-            let name = format!("minio_bucket_usage_{end}");
-            family(&name, help, &|bucket| Some(value(&bucket.held)));
+        for (suffix, help, value) in FAMILIES {
+            let name = format!("minio_bucket_usage_{suffix}");
+            family(&name, help, &|bucket| Some(value(&bucket.usage)));
         }
         let help = "Bytes that a bucket may hold.";
         family("minio_bucket_quota_total_bytes", help, &|bucket| {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::lines;
+use super::join_lines;
 
 /// The pause before a file is tried again that takes nothing.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -32,12 +32,16 @@ pub(super) fn last_line(path: &Path) -> Option<Vec<u8>> {
 }
 
 /// Appends records, however long that fails. Those up to `written` are there already, by a process that crashed.
-pub(super) async fn keep(path: &Arc<Path>, records: &[Bytes], written: Option<&Bytes>) {
-    let known = records.iter().position(|record| Some(record) == written);
-    let text = Bytes::from(lines(&records[known.map_or(0, |at| at + 1)..]));
+pub(super) async fn append_with_retry(
+    path: &Arc<Path>,
+    records: &[Bytes],
+    written: Option<&Bytes>,
+) {
+    let last_written = records.iter().position(|record| Some(record) == written);
+    let text = Bytes::from(join_lines(&records[last_written.map_or(0, |at| at + 1)..]));
     for attempt in 0_u64.. {
-        let (to, text) = (Arc::clone(path), text.clone());
-        let appended = spawn_blocking(move || append(&to, &text)).await;
+        let (target, text) = (Arc::clone(path), text.clone());
+        let appended = spawn_blocking(move || append(&target, &text)).await;
         let Err(error) = appended.map_err(io::Error::from).flatten() else {
             break;
         };

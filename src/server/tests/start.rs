@@ -26,7 +26,7 @@ fn sarsen(home: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> Comman
     command
 }
 
-fn refused(variables: &[(&str, &str)], arguments: &[&str]) -> (Option<i32>, String) {
+fn run_rejected(variables: &[(&str, &str)], arguments: &[&str]) -> (Option<i32>, String) {
     let home = tempfile::tempdir().unwrap();
     let output: Output = sarsen(home.path(), variables, arguments).output().unwrap();
     assert_eq!(output.stdout, b"");
@@ -42,14 +42,14 @@ fn refused(variables: &[(&str, &str)], arguments: &[&str]) -> (Option<i32>, Stri
 }
 
 #[test]
-fn a_wrong_start_says_one_line_and_writes_nothing() {
-    type Row = (
+fn invalid_configuration_prints_one_line_and_writes_nothing() {
+    type Case = (
         &'static [(&'static str, &'static str)],
         &'static [&'static str],
         i32,
         &'static str,
     );
-    let table: [Row; 7] = [
+    let table: [Case; 7] = [
         (
             &[],
             &[],
@@ -96,7 +96,7 @@ fn a_wrong_start_says_one_line_and_writes_nothing() {
     for (variables, arguments, code, line) in table {
         let expected = (Some(code), format!("sarsen: {line}\n"));
         assert_eq!(
-            refused(variables, arguments),
+            run_rejected(variables, arguments),
             expected,
             "{variables:?} {arguments:?}"
         );
@@ -145,18 +145,18 @@ impl Drop for Running {
 }
 
 /// Starts a server on a port of the system's choice, which the banner tells.
-fn start(more: &[&str]) -> Running {
-    let arguments = [&["d{1...4}"], more].concat();
+fn start(extra: &[&str]) -> Running {
+    let arguments = [&["d{1...4}"], extra].concat();
     start_in(Arc::new(tempfile::tempdir().unwrap()), &[], &arguments)
 }
 
-fn start_in(home: Arc<TempDir>, more: &[(&str, &str)], arguments: &[&str]) -> Running {
+fn start_in(home: Arc<TempDir>, extra: &[(&str, &str)], arguments: &[&str]) -> Running {
     let variables = [
         ("SARSEN_DEV", "on"),
         ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
         ("SARSEN_LOG", "error"),
     ];
-    let variables = [&variables, more].concat();
+    let variables = [&variables, extra].concat();
     let arguments = [&["server", "--address", "127.0.0.1:0"], arguments].concat();
     let mut command = sarsen(home.path(), &variables, &arguments);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -178,7 +178,7 @@ fn start_in(home: Arc<TempDir>, more: &[(&str, &str)], arguments: &[&str]) -> Ru
 }
 
 /// The one line with which a start on drives that exist is refused; nothing is written by it.
-fn refused_in(home: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> String {
+fn startup_error(home: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> String {
     let before = files(home);
     let variables = [&[("SARSEN_DEV", "on"), ("SARSEN_LOG", "off")], variables].concat();
     let arguments = [&["server", "--address", "127.0.0.1:0"], arguments].concat();
@@ -207,24 +207,24 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_set_keeps_its_size_and_a_deployment_its_sets() {
+fn rejects_change_of_set_size_or_set_count() {
     let four = start(&[]);
     let home = Arc::clone(&four.home);
     four.stop();
     for (argument, drives) in [("d{1...3}", 3), ("d{1...8}", 8)] {
-        let line = refused_in(home.path(), &[], &[argument]);
-        let told = "sarsen: d1: its set was formatted with 4 drives, and ";
-        let next = "name all of them, and new drives as a pool of their own";
-        assert_eq!(line, format!("{told}{drives} are named: {next}"));
+        let line = startup_error(home.path(), &[], &[argument]);
+        let message = "sarsen: d1: its set was formatted with 4 drives, and ";
+        let remedy = "name all of them, and new drives as a pool of their own";
+        assert_eq!(line, format!("{message}{drives} are named: {remedy}"));
     }
     // The secret is elsewhere, so that it is not what the start lacks.
-    let twos = [
+    let two_drive_sets = [
         ("SARSEN_ERASURE_SET_DRIVE_COUNT", "2"),
         ("SARSEN_STATE_DIR", "state"),
     ];
     let home = Arc::new(tempfile::tempdir().unwrap());
-    start_in(Arc::clone(&home), &twos, &["d{1...4}"]).stop();
-    let line = refused_in(home.path(), &twos, &["d{1...2}"]);
+    start_in(Arc::clone(&home), &two_drive_sets, &["d{1...4}"]).stop();
+    let line = startup_error(home.path(), &two_drive_sets, &["d{1...2}"]);
     assert_eq!(
         line,
         "sarsen: this deployment has 2 sets of drives, and those that are named form 1"
@@ -232,12 +232,12 @@ fn a_set_keeps_its_size_and_a_deployment_its_sets() {
 }
 
 #[test]
-fn a_secret_that_is_missing_or_wrong_is_named_with_its_place() {
+fn missing_or_wrong_secret_error_names_its_location() {
     let home = Arc::new(tempfile::tempdir().unwrap());
     let state = [("SARSEN_STATE_DIR", "state")];
     start_in(Arc::clone(&home), &state, &["d{1...4}"]).stop();
     let other = "5a".repeat(32);
-    for (variables, words) in [
+    for (variables, expected) in [
         (&[][..], "is not in the shares on the drives: "),
         (
             &[("SARSEN_STATE_DIR", "new")],
@@ -248,14 +248,14 @@ fn a_secret_that_is_missing_or_wrong_is_named_with_its_place() {
             "in SARSEN_CLUSTER_SECRET does not open the drives: ",
         ),
     ] {
-        let line = refused_in(home.path(), variables, &["d{1...4}"]);
-        assert!(line.contains(words), "{line}");
+        let line = startup_error(home.path(), variables, &["d{1...4}"]);
+        assert!(line.contains(expected), "{line}");
     }
     start_in(home, &state, &["d{1...4}"]).stop();
 }
 
 #[test]
-fn one_bad_drive_is_offline_loudly_and_the_rest_serves() {
+fn serves_and_logs_error_with_one_unusable_drive() {
     type Damage = (&'static str, fn(&Path), &'static str);
     let table: [Damage; 5] = [
         ("missing", |_| {}, "no such directory"),
@@ -286,40 +286,40 @@ fn one_bad_drive_is_offline_loudly_and_the_rest_serves() {
         (
             "empty, and its drive in another's place",
             |path| {
-                let place = |name| path.join(name);
-                std::fs::rename(place("d2"), place("lost")).unwrap();
-                std::fs::rename(place("away"), place("d2")).unwrap();
-                std::fs::create_dir(place("d1")).unwrap();
+                let dir = |name| path.join(name);
+                std::fs::rename(dir("d2"), dir("lost")).unwrap();
+                std::fs::rename(dir("away"), dir("d2")).unwrap();
+                std::fs::create_dir(dir("d1")).unwrap();
             },
             "d2 holds the drive of its seat",
         ),
     ];
-    let formed = start(&[]);
-    let home = Arc::clone(&formed.home);
-    formed.stop();
+    let initial = start(&[]);
+    let home = Arc::clone(&initial.home);
+    initial.stop();
     let first = home.path().join("d1");
     std::fs::rename(&first, home.path().join("away")).unwrap();
-    for (what, damage, why) in table {
+    for (case, damage, reason) in table {
         damage(home.path());
         let before = files(&first);
         let running = start_in(Arc::clone(&home), &[], &["d{1...4}"]);
         assert!(
             running.drives.contains("3 of 4 online"),
-            "{what}: {}",
+            "{case}: {}",
             running.drives
         );
         assert!(get(&running.address, "/minio/health/cluster").starts_with("HTTP/1.1 200 "));
         let log = running.stop();
-        assert!(log.contains("a drive is offline"), "{what}: {log}");
-        assert!(log.replace('\\', "").contains(why), "{what}: {log}");
-        assert!(files(&first) == before, "{what}: touched");
+        assert!(log.contains("a drive is offline"), "{case}: {log}");
+        assert!(log.replace('\\', "").contains(reason), "{case}: {log}");
+        assert!(files(&first) == before, "{case}: touched");
         let removed = std::fs::remove_dir_all(&first);
         removed.or_else(|_| std::fs::remove_file(&first)).ok();
     }
 }
 
 #[test]
-fn what_lies_in_memory_is_no_drive() {
+fn rejects_in_memory_file_system() {
     let home = tempfile::tempdir_in("/dev/shm").unwrap();
     let run = |dev| {
         let variables = [
@@ -327,7 +327,7 @@ fn what_lies_in_memory_is_no_drive() {
             ("MINIO_ROOT_USER", "memory"),
             ("MINIO_ROOT_PASSWORD", "is-short"),
         ];
-        refused_in(home.path(), &variables, &["d{1...4}"])
+        startup_error(home.path(), &variables, &["d{1...4}"])
     };
     assert_eq!(
         run("off"),
@@ -343,13 +343,13 @@ fn request(path: &str) -> String {
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(request(path).as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
-fn a_server_answers_probes_and_stops_when_told() {
+fn serves_probes_and_stops_on_sigterm() {
     let running = start(&[]);
     assert!(get(&running.address, "/minio/health/live").starts_with("HTTP/1.1 200 "));
     let metrics = get(&running.address, "/minio/v2/metrics/node");
@@ -361,7 +361,7 @@ fn a_server_answers_probes_and_stops_when_told() {
 }
 
 /// Asks over TLS, trusting the certificates in one file alone.
-fn get_safely(address: &str, trusted: &Path, path: &str) -> String {
+fn get_over_tls(address: &str, trusted: &Path, path: &str) -> String {
     let mut roots = RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(trusted).unwrap())
@@ -373,27 +373,27 @@ fn get_safely(address: &str, trusted: &Path, path: &str) -> String {
     let client = ClientConnection::new(config, name).unwrap();
     let mut stream = StreamOwned::new(client, TcpStream::connect(address).unwrap());
     stream.write_all(request(path).as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
-fn a_server_with_its_own_authority_is_trusted_and_refuses_plain_http() {
+fn generated_ca_is_trusted_and_plain_http_is_rejected() {
     let running = start(&["--certs-dir", "certs", "--tls", "auto"]);
     let trusted = running.home.path().join("certs/sarsen-ca.crt");
-    let answer = get_safely(&running.address, &trusted, "/minio/health/live");
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    let answer = get(&running.address, "/");
+    let response = get_over_tls(&running.address, &trusted, "/minio/health/live");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+    let response = get(&running.address, "/");
     assert!(
-        answer.starts_with("HTTP/1.1 400 ") && answer.contains("HTTPS"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 400 ") && response.contains("HTTPS"),
+        "{response}"
     );
 }
 
 /// Whichever way clients connect, an operator's command finds the node behind the same port.
 #[test]
-fn a_running_server_gives_a_backup_to_who_knows_the_root_credential() {
+fn backup_requires_root_credential() {
     let back_up = |running: &Running, password: &str| {
         let variables = [
             ("MINIO_ROOT_USER", "minioadmin"),
@@ -404,24 +404,24 @@ fn a_running_server_gives_a_backup_to_who_knows_the_root_credential() {
         let Output { stdout, stderr, .. } = output.unwrap();
         String::from_utf8([stdout, stderr].concat()).unwrap()
     };
-    for more in [&[][..], &["--certs-dir", "certs", "--tls", "auto"]] {
-        let running = start(more);
+    for extra in [&[][..], &["--certs-dir", "certs", "--tls", "auto"]] {
+        let running = start(extra);
         let file = running.home.path().join("ledger.backup");
-        let told = back_up(&running, "another-password");
+        let message = back_up(&running, "another-password");
         let expected = format!(
             "sarsen: {}: the other side has another root credential: set the current one, or SARSEN_STATE_DIR on a node if the node CA was never rotated\n",
             running.address
         );
-        assert_eq!(told, expected);
+        assert_eq!(message, expected);
         assert!(!file.exists());
-        let told = back_up(&running, "minioadmin");
-        assert!(told.starts_with("ledger.backup: "), "{told}");
+        let message = back_up(&running, "minioadmin");
+        assert!(message.starts_with("ledger.backup: "), "{message}");
         let backup = std::fs::read(file).unwrap();
         assert!(backup.starts_with(b"sarsen ledger backup 1 "));
-        let told = back_up(&running, "minioadmin");
+        let message = back_up(&running, "minioadmin");
         assert!(
-            told.starts_with("sarsen: ledger.backup: File exists"),
-            "{told}"
+            message.starts_with("sarsen: ledger.backup: File exists"),
+            "{message}"
         );
         running.stop();
     }

@@ -8,52 +8,59 @@ mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use source::{Source, production, test_modules, tree, words};
+use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The rooms by rank. A room may import rooms of lower ranks only.
-const RANKS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 9] = [
     &["types"],
-    &["erasure", "placement", "quorum", "auth", "s3wire", "seal"],
-    &["drive", "members", "kms", "client"],
-    &["peer"],
-    &["ledger", "store"],
-    &["upkeep", "access"],
-    &["s3", "admin", "console"],
+    &[
+        "erasure",
+        "placement",
+        "quorum",
+        "auth",
+        "s3-types",
+        "crypto",
+    ],
+    &["drive", "membership", "kms", "cli"],
+    &["rpc"],
+    &["cluster-state", "store"],
+    &["maintenance", "iam"],
+    &["s3-api", "admin-api", "console"],
     &["server"],
     &["dev-features"],
 ];
 /// Up to this rank a room is pure.
-const PURE_RANK_MAX: usize = 1;
+const PURE_LAYER_MAX: usize = 1;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 3] = ["ledger", "store", "upkeep"];
+const BOXED_FUTURE_CRATES: [&str; 3] = ["cluster-state", "store", "maintenance"];
 const TRAIT_METHODS_MAX: usize = 12;
 /// The files that may hold `unsafe`, each with its reasons inside.
 const UNSAFE_FILES: [&str; 4] = [
     "src/erasure/kernel/x86.rs",
     "src/erasure/md5/x86.rs",
-    "src/server/memory.rs",
-    "src/upkeep/tests/sim/entropy.rs",
+    "src/server/allocator.rs",
+    "src/maintenance/tests/sim/entropy.rs",
 ];
 /// The files that may hold what belongs to a thread: one for the allocator (decision 0022), the others for tests alone.
-const THREAD_FILES: [&str; 4] = [
-    "src/kms/traceless.rs",
-    "src/quorum/left_out.rs",
-    "src/seal/recorder.rs",
-    "src/upkeep/tests/sim/entropy.rs",
+const THREAD_LOCAL_FILES: [&str; 4] = [
+    "src/kms/zeroizing.rs",
+    "src/quorum/mutants.rs",
+    "src/crypto/recorder.rs",
+    "src/maintenance/tests/sim/entropy.rs",
 ];
 /// The files of the admin API that may answer `NotImplemented`: the list, and those that speak another protocol.
-const MAY_BE_ABSENT: [&str; 5] = [
-    "absent.rs",
-    "absent/routes.rs",
-    "openid.rs",
+const NOT_IMPLEMENTED_FILES: [&str; 5] = [
+    "unsupported.rs",
+    "unsupported/routes.rs",
+    "oidc.rs",
     "sts.rs",
-    "wish.rs",
+    "sts_request.rs",
 ];
 /// Features that no released binary has.
 const TEST_FEATURES: [&str; 5] = [
     "\"fuzz\"",
     "\"recorder\"",
-    "\"twin\"",
+    "\"memory\"",
     "\"suite\"",
     "\"mutants\"",
 ];
@@ -90,10 +97,10 @@ const IMPURE_NAMES: [&str; 16] = [
 ];
 
 /// The room that a path below `src/` lies in, and its rank.
-fn room(path: &str) -> Option<(&str, usize)> {
+fn crate_and_layer(path: &str) -> Option<(&str, usize)> {
     let name = path.strip_prefix("src/")?.split('/').next()?;
-    let rank = RANKS.iter().position(|rooms| rooms.contains(&name))?;
-    Some((name, rank))
+    let layer = LAYERS.iter().position(|crates| crates.contains(&name))?;
+    Some((name, layer))
 }
 
 /// The names in one table of a manifest, such as `dependencies`.
@@ -110,7 +117,7 @@ fn table<'a>(manifest: &'a str, table: &str) -> Vec<&'a str> {
     names
 }
 
-fn rank_trespasses(files: &[Source]) -> Vec<String> {
+fn layer_violations(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files
         .iter()
@@ -119,22 +126,22 @@ fn rank_trespasses(files: &[Source]) -> Vec<String> {
         if !file.path.starts_with("src/") {
             continue;
         }
-        let Some((name, rank)) = room(&file.path) else {
+        let Some((name, layer)) = crate_and_layer(&file.path) else {
             found.push(format!("{}: a room without a rank", file.path));
             continue;
         };
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for other in table(&file.text, kind) {
-                let above = RANKS.iter().skip(rank).flat_map(|rooms| rooms.iter());
-                if above.into_iter().any(|room| *room == other) {
+                let above = LAYERS.iter().skip(layer).flat_map(|crates| crates.iter());
+                if above.into_iter().any(|candidate| *candidate == other) {
                     found.push(format!(
-                        "{name} (rank {rank}) imports {other}, which is not lower"
+                        "{name} (rank {layer}) imports {other}, which is not lower"
                     ));
                 }
             }
         }
         for other in table(&file.text, "dependencies") {
-            if rank <= PURE_RANK_MAX && IMPURE_CRATES.contains(&other) {
+            if layer <= PURE_LAYER_MAX && IMPURE_CRATES.contains(&other) {
                 found.push(format!("{name} is pure and depends on {other}"));
             }
         }
@@ -146,16 +153,19 @@ fn impure_names(files: &[Source]) -> Vec<String> {
     let tests = test_modules(files);
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        let Some((_, rank)) = room(&file.path) else {
+        let Some((_, layer)) = crate_and_layer(&file.path) else {
             continue;
         };
         let outside = ["/tests/", "/benches/", "/examples/", "/seal/recorder.rs"];
         let tested = tests.iter().any(|module| file.path.starts_with(module));
-        if rank > PURE_RANK_MAX || tested || outside.iter().any(|part| file.path.contains(part)) {
+        if layer > PURE_LAYER_MAX || tested || outside.iter().any(|part| file.path.contains(part)) {
             continue;
         }
         let code = production(&file.text);
-        for name in IMPURE_NAMES.iter().filter(|name| words(&code, name) > 0) {
+        for name in IMPURE_NAMES
+            .iter()
+            .filter(|name| count_word(&code, name) > 0)
+        {
             found.push(format!("{}: a pure room names {name}", file.path));
         }
     }
@@ -168,13 +178,14 @@ fn impure_names(files: &[Source]) -> Vec<String> {
 fn unboxed_futures(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        if !room(&file.path).is_some_and(|(name, _)| BOXED_FUTURE_CRATES.contains(&name)) {
+        if !crate_and_layer(&file.path).is_some_and(|(name, _)| BOXED_FUTURE_CRATES.contains(&name))
+        {
             continue;
         }
         for function in production(&file.text).split("pub async fn ").skip(1) {
             let signature = function.split('{').next().unwrap_or_default();
             let name = signature.split('(').next().unwrap_or_default();
-            if !name.contains(':') && words(signature, "impl") == 0 {
+            if !name.contains(':') && count_word(signature, "impl") == 0 {
                 found.push(format!("{}: {name} must return a BoxFuture", file.path));
             }
         }
@@ -186,23 +197,23 @@ fn unboxed_futures(files: &[Source]) -> Vec<String> {
 fn wide_traits(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        let code = source::bare(&file.text);
+        let code = source::code_only(&file.text);
         let mut rest = code.as_str();
-        while let Some(at) = rest.find("trait ") {
-            let begins = rest[..at]
+        while let Some(offset) = rest.find("trait ") {
+            let is_keyword = rest[..offset]
                 .chars()
                 .next_back()
                 .is_none_or(|c| !c.is_alphanumeric() && c != '_');
-            rest = &rest[at + "trait ".len()..];
+            rest = &rest[offset + "trait ".len()..];
             let name: String = rest
                 .chars()
                 .take_while(|c| c.is_alphanumeric() || *c == '_')
                 .collect();
-            let (Some(open), true) = (rest.find(['{', ';']), begins) else {
+            let (Some(open), true) = (rest.find(['{', ';']), is_keyword) else {
                 continue;
             };
             let body = source::block(&rest[open..]);
-            let methods = words(&body, "fn");
+            let methods = count_word(&body, "fn");
             if methods > TRAIT_METHODS_MAX {
                 found.push(format!("{}: trait {name} has {methods} methods", file.path));
             }
@@ -222,7 +233,7 @@ fn statics(files: &[Source]) -> Vec<String> {
             }
             let allocator = std::mem::replace(&mut before, line) == "#[global_allocator]";
             let state = line.starts_with("static ") || line.starts_with("thread_local!");
-            if state && !allocator && !THREAD_FILES.contains(&file.path.as_str()) {
+            if state && !allocator && !THREAD_LOCAL_FILES.contains(&file.path.as_str()) {
                 found.push(format!("{}: global state: {line}", file.path));
             }
         }
@@ -233,15 +244,15 @@ fn statics(files: &[Source]) -> Vec<String> {
 fn unsafe_code(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        let holds = words(&source::bare(&file.text), "unsafe") > 0;
-        let named = UNSAFE_FILES.contains(&file.path.as_str());
-        if holds && !named {
+        let has_unsafe = count_word(&source::code_only(&file.text), "unsafe") > 0;
+        let is_listed = UNSAFE_FILES.contains(&file.path.as_str());
+        if has_unsafe && !is_listed {
             found.push(format!(
                 "{}: holds unsafe and is not named for it",
                 file.path
             ));
         }
-        if named && !(holds && file.text.contains("SAFETY")) {
+        if is_listed && !(has_unsafe && file.text.contains("SAFETY")) {
             found.push(format!(
                 "{}: is named for unsafe and holds none, or no reason",
                 file.path
@@ -272,27 +283,27 @@ fn test_features(files: &[Source]) -> Vec<String> {
 }
 
 /// Routes of the admin API are there, or on one list of those that are not, with what to do instead.
-fn absences(files: &[Source]) -> Vec<String> {
+fn unlisted_stubs(files: &[Source]) -> Vec<String> {
     let is_route = |file: &&Source| {
-        let name = file.path.strip_prefix("src/admin/");
-        name.is_some_and(|name| name.ends_with(".rs") && !MAY_BE_ABSENT.contains(&name))
+        let name = file.path.strip_prefix("src/admin-api/");
+        name.is_some_and(|name| name.ends_with(".rs") && !NOT_IMPLEMENTED_FILES.contains(&name))
     };
-    let refuses = |file: &&Source| {
+    let has_stub = |file: &&Source| {
         let code = production(&file.text);
-        words(&code, "NotImplemented") + words(&code, "not_implemented") > 0
+        count_word(&code, "NotImplemented") + count_word(&code, "not_implemented") > 0
     };
-    let say = |file: &Source| format!("{}: what is not there belongs in absent.rs", file.path);
+    let describe = |file: &Source| format!("{}: what is not there belongs in absent.rs", file.path);
     files
         .iter()
         .filter(is_route)
-        .filter(refuses)
-        .map(say)
+        .filter(has_stub)
+        .map(describe)
         .collect()
 }
 
 /// Words for work that was put off, and places that exist on one machine only. Written in parts,
 /// so that this file passes.
-fn loose_ends(files: &[Source]) -> Vec<String> {
+fn banned_markers(files: &[Source]) -> Vec<String> {
     let banned = [
         concat!("TO", "DO"),
         concat!("FIX", "ME"),
@@ -320,7 +331,7 @@ fn loose_ends(files: &[Source]) -> Vec<String> {
 }
 
 /// Every crate is a member of the workspace, or a workspace of its own.
-fn strays(files: &[Source]) -> Vec<String> {
+fn non_members(files: &[Source]) -> Vec<String> {
     let manifest = |file: &&Source| file.path.ends_with("/Cargo.toml");
     let root = files.iter().find(|file| file.path == "Cargo.toml");
     let line = root.and_then(|root| root.text.lines().find(|line| line.starts_with("members")));
@@ -330,26 +341,26 @@ fn strays(files: &[Source]) -> Vec<String> {
         .skip(1)
         .step_by(2)
         .collect();
-    let stray = |file: &&Source| {
-        let home = file.path.trim_end_matches("/Cargo.toml");
-        let below = home
+    let is_non_member = |file: &&Source| {
+        let dir = file.path.trim_end_matches("/Cargo.toml");
+        let below = dir
             .rsplit_once('/')
             .map(|(parent, _)| format!("{parent}/*"));
         let member =
-            members.contains(home) || below.is_some_and(|all| members.contains(all.as_str()));
+            members.contains(dir) || below.is_some_and(|all| members.contains(all.as_str()));
         !member && !file.text.lines().any(|line| line.trim() == "[workspace]")
     };
     files
         .iter()
         .filter(manifest)
-        .filter(stray)
+        .filter(is_non_member)
         .map(|file| format!("{}: no member", file.path))
         .collect()
 }
 
 #[test]
-fn the_tree_keeps_the_laws() {
-    let files = tree();
+fn repository_follows_architecture_rules() {
+    let files = repository_files();
     assert!(
         files
             .iter()
@@ -357,40 +368,43 @@ fn the_tree_keeps_the_laws() {
         "{}",
         files.len()
     );
-    let laws = [
-        rank_trespasses,
+    let rules = [
+        layer_violations,
         impure_names,
         unboxed_futures,
         wide_traits,
         statics,
         unsafe_code,
         test_features,
-        absences,
-        loose_ends,
-        strays,
+        unlisted_stubs,
+        banned_markers,
+        non_members,
     ];
-    let found: Vec<String> = laws.into_iter().flat_map(|law| law(&files)).collect();
+    let found: Vec<String> = rules.into_iter().flat_map(|rule| rule(&files)).collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
 #[test]
-fn every_file_that_is_named_for_unsafe_exists() {
-    let paths: BTreeMap<String, String> = tree().into_iter().map(|f| (f.path, f.text)).collect();
+fn all_listed_unsafe_files_exist() {
+    let paths: BTreeMap<String, String> = repository_files()
+        .into_iter()
+        .map(|f| (f.path, f.text))
+        .collect();
     assert!(UNSAFE_FILES.iter().all(|path| paths.contains_key(*path)));
 }
 
-fn planted(law: Law, path: &str, text: &str) -> Vec<String> {
-    law(&[Source {
+fn check_file(rule: Rule, path: &str, text: &str) -> Vec<String> {
+    rule(&[Source {
         path: path.to_owned(),
         text: text.to_owned(),
     }])
 }
 
-type Law = fn(&[Source]) -> Vec<String>;
-type Case = (Law, &'static str, &'static str);
+type Rule = fn(&[Source]) -> Vec<String>;
+type Case = (Rule, &'static str, &'static str);
 
 /// A law, and a file that breaks it once.
-const TRESPASSES: [Case; 20] = [
+const VIOLATIONS: [Case; 20] = [
     (
         unboxed_futures,
         "src/store/lib.rs",
@@ -402,23 +416,23 @@ const TRESPASSES: [Case; 20] = [
         "[dependencies]\nquorum = { workspace = true, features = [\"mutants\"] }\n",
     ),
     (
-        rank_trespasses,
+        layer_violations,
         "src/auth/Cargo.toml",
         "[dependencies]\nquorum.workspace = true\n",
     ),
     (
-        rank_trespasses,
+        layer_violations,
         "src/store/Cargo.toml",
         "[dependencies]\ns3 = { path = \"../s3\" }\n",
     ),
     (
-        rank_trespasses,
-        "src/s3/Cargo.toml",
+        layer_violations,
+        "src/s3-api/Cargo.toml",
         "[dev-dependencies]\nserver.workspace = true\n",
     ),
-    (rank_trespasses, "src/attic/Cargo.toml", "[dependencies]\n"),
+    (layer_violations, "src/attic/Cargo.toml", "[dependencies]\n"),
     (
-        rank_trespasses,
+        layer_violations,
         "src/quorum/Cargo.toml",
         "[dependencies]\ntokio.workspace = true\n",
     ),
@@ -447,24 +461,28 @@ const TRESPASSES: [Case; 20] = [
     ),
     (unsafe_code, UNSAFE_FILES[0], "fn f() { unsafe { g() } }\n"),
     (
-        absences,
-        "src/admin/heal.rs",
+        unlisted_stubs,
+        "src/admin-api/heal.rs",
         "fn f() { g(ErrorCode::NotImplemented) }\n",
     ),
-    (loose_ends, "docs/a.md", concat!("a\nTO", "DO: b\n")),
+    (banned_markers, "docs/a.md", concat!("a\nTO", "DO: b\n")),
     (
-        loose_ends,
+        banned_markers,
         "src/store/lib.rs",
         concat!("#[ig", "nore = \"slow\"]\n"),
     ),
-    (loose_ends, "scripts/bench", concat!("cd /wo", "rk/main\n")),
-    (strays, "src/deep/er/Cargo.toml", "[package]\n"),
+    (
+        banned_markers,
+        "scripts/bench",
+        concat!("cd /wo", "rk/main\n"),
+    ),
+    (non_members, "src/deep/er/Cargo.toml", "[package]\n"),
 ];
 
 #[test]
-fn planted_trespasses_are_caught() {
-    for (law, path, text) in TRESPASSES {
-        assert_eq!(planted(law, path, text).len(), 1, "{path}: {text}");
+fn rules_detect_known_violations() {
+    for (rule, path, text) in VIOLATIONS {
+        assert_eq!(check_file(rule, path, text).len(), 1, "{path}: {text}");
     }
     let wide = |methods: usize| {
         format!(
@@ -473,7 +491,7 @@ fn planted_trespasses_are_caught() {
         )
     };
     assert_eq!(
-        planted(
+        check_file(
             wide_traits,
             "src/store/lib.rs",
             &wide(TRAIT_METHODS_MAX + 1)
@@ -484,7 +502,7 @@ fn planted_trespasses_are_caught() {
 }
 
 #[test]
-fn what_is_legal_is_left_alone() {
+fn rules_accept_valid_code() {
     let cases: [Case; 10] = [
         (
             unboxed_futures,
@@ -492,12 +510,12 @@ fn what_is_legal_is_left_alone() {
             "pub async fn f<B: Body>(b: B) {}\n",
         ),
         (
-            rank_trespasses,
+            layer_violations,
             "src/store/Cargo.toml",
             "[dependencies]\ndrive.workspace = true\ntokio = \"1\"\n",
         ),
         (
-            rank_trespasses,
+            layer_violations,
             "src/quorum/Cargo.toml",
             "[dev-dependencies]\ntokio.workspace = true\n",
         ),
@@ -523,19 +541,19 @@ fn what_is_legal_is_left_alone() {
             "// unsafe\n#![deny(unsafe_code)]\nlet a = \"unsafe\";\n",
         ),
         (
-            absences,
-            "src/admin/absent.rs",
+            unlisted_stubs,
+            "src/admin-api/unsupported.rs",
             "fn f() { g(ErrorCode::NotImplemented) }\n",
         ),
         (
-            strays,
+            non_members,
             "scripts/engines/Cargo.toml",
             "[workspace]\n[package]\n",
         ),
     ];
-    for (law, path, text) in cases {
+    for (rule, path, text) in cases {
         assert_eq!(
-            planted(law, path, text),
+            check_file(rule, path, text),
             Vec::<String>::new(),
             "{path}: {text}"
         );
@@ -545,7 +563,7 @@ fn what_is_legal_is_left_alone() {
         "fn f() {}\n".repeat(TRAIT_METHODS_MAX)
     );
     assert_eq!(
-        planted(wide_traits, "src/store/lib.rs", &narrow),
+        check_file(wide_traits, "src/store/lib.rs", &narrow),
         Vec::<String>::new()
     );
 }

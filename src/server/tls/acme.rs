@@ -10,22 +10,22 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::config::Acme;
-use crate::tls::files::{Pair, Readers, replace};
+use crate::config::AcmeConfig;
+use crate::tls::files::{CertPair, FileMode, write_atomic};
 use challenges::Challenges;
 use order::{Error, order};
 
 /// How long one order may take, with all its requests.
-const ORDER_WITHIN: Duration = Duration::from_secs(300);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pause after a first failure. It doubles, which stays within the five failures an hour that Let's Encrypt allows.
-const RETRY_FIRST: Duration = Duration::from_secs(120);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(120);
 /// The longest pause, after failures or without: the clock may be set, or the file removed.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// Keeps a file filled with a valid certificate.
 #[derive(Debug)]
 pub(super) struct Renewer {
-    config: Acme,
+    config: AcmeConfig,
     /// One for each ACME server: neither the account nor the certificate of a staging server is good for another.
     directory: PathBuf,
     pub(super) challenges: Challenges,
@@ -34,7 +34,7 @@ pub(super) struct Renewer {
 }
 
 impl Renewer {
-    pub(super) fn new(config: &Acme) -> Self {
+    pub(super) fn new(config: &AcmeConfig) -> Self {
         let server = config.url.trim_start_matches("https://");
         let server = server.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         Self {
@@ -45,22 +45,22 @@ impl Renewer {
         }
     }
 
-    pub(super) fn pair(&self) -> Pair {
-        Pair::in_file(self.directory.join("certificate.pem"))
+    pub(super) fn pair(&self) -> CertPair {
+        CertPair::in_file(self.directory.join("certificate.pem"))
     }
 
     /// Orders whenever it is time, for ever, and tells of each new certificate.
     pub(super) async fn run(self: Arc<Self>, renewed: Arc<Notify>) {
-        let mut retry = RETRY_FIRST;
+        let mut retry = INITIAL_BACKOFF;
         loop {
             let pause = match self.renew_if_due(&renewed).await {
                 Ok(due_in) => {
-                    retry = RETRY_FIRST;
-                    due_in.min(PAUSE_MAX)
+                    retry = INITIAL_BACKOFF;
+                    due_in.min(SLEEP_MAX)
                 }
                 Err(error) => {
                     let pause = retry;
-                    retry = PAUSE_MAX.min(retry * 2);
+                    retry = SLEEP_MAX.min(retry * 2);
                     tracing::error!(%error, retry_s = pause.as_secs(), "no certificate from the ACME server");
                     pause
                 }
@@ -77,29 +77,29 @@ impl Renewer {
         }
         let account = self.directory.join("account.json");
         let ordering = order(&self.config, &account, &self.challenges);
-        let pem = timeout(ORDER_WITHIN, ordering).await;
+        let pem = timeout(ORDER_TIMEOUT, ordering).await;
         self.challenges.clear();
         // The one that is there may be good for weeks, and no start gets past a bad one.
-        let (pem, offered) = (pem??, Pair::in_file(self.directory.join("offered.pem")));
-        replace(&offered.certificate, &pem, Readers::Owner)?;
-        let read = offered.read(None);
-        let _ = std::fs::remove_file(&offered.certificate);
+        let (pem, candidate) = (pem??, CertPair::in_file(self.directory.join("offered.pem")));
+        write_atomic(&candidate.certificate, &pem, FileMode::Private)?;
+        let read = candidate.read(None);
+        let _ = std::fs::remove_file(&candidate.certificate);
         read?;
-        replace(&self.pair().certificate, pem, Readers::Owner)?;
+        write_atomic(&self.pair().certificate, pem, FileMode::Private)?;
         renewed.notify_one();
         tracing::info!(domains = ?self.config.domains, "the ACME server issued a certificate");
-        self.due_in().ok_or(Error::DueAtOnce)
+        self.due_in().ok_or(Error::AlreadyDue)
     }
 
     /// The time until a third of the certificate's life is left. None if that is past, or if there is no certificate for all domains.
     fn due_in(&self) -> Option<Duration> {
-        let (_, held) = self.pair().read(None).ok()?;
+        let (_, details) = self.pair().read(None).ok()?;
         let mut domains = self.config.domains.iter();
-        if !domains.all(|domain| held.names().contains(domain)) {
+        if !domains.all(|domain| details.names().contains(domain)) {
             return None;
         }
-        let life = held.not_after.duration_since(held.not_before).ok()?;
-        let due = held.not_after - life / 3;
+        let validity = details.not_after.duration_since(details.not_before).ok()?;
+        let due = details.not_after - validity / 3;
         due.duration_since(SystemTime::now()).ok()
     }
 }

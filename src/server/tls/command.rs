@@ -5,20 +5,20 @@ use std::time::SystemTime;
 
 use rcgen::KeyPair;
 
-use crate::config::{Certs, CertsAction, Secret, Signing};
+use crate::config::{CertsAction, CertsCommand, Secret, SigningArgs};
 use crate::tls::Error;
-use crate::tls::authority::{Authority, DAY};
-use crate::tls::details::{Details, Purpose, date};
-use crate::tls::files::{self, AUTHORITIES, Pair, Readers, pairs_below, replace};
-use crate::tls::trust::{is_for, verify};
+use crate::tls::ca::{CertificateAuthority, DAY};
+use crate::tls::details::{CertInfo, Purpose, format_date};
+use crate::tls::files::{self, CA_DIR, CertPair, FileMode, pairs_in_subdirs, write_atomic};
+use crate::tls::trust::{covers_name, verify};
 
 /// Does it, and answers with what to print.
-pub(crate) fn run(certs: &Certs) -> Result<String, Error> {
+pub(crate) fn run(certs: &CertsCommand) -> Result<String, Error> {
     let password = certs.password.as_ref();
     match &certs.action {
         CertsAction::Ca { directory } => {
-            let files = vacant(Authority::files(directory))?;
-            Authority::create(directory, SystemTime::now())?;
+            let files = ensure_absent(CertificateAuthority::files(directory))?;
+            CertificateAuthority::create(directory, SystemTime::now())?;
             show(&files.certificate)
         }
         CertsAction::Node { signing, names } => {
@@ -41,106 +41,122 @@ pub(crate) fn run(certs: &Certs) -> Result<String, Error> {
     }
 }
 
-fn issue(signing: &Signing, purpose: &Purpose, password: Option<&Secret>) -> Result<String, Error> {
-    let pair = vacant(Pair::in_directory(&signing.directory))?;
+fn issue(
+    signing: &SigningArgs,
+    purpose: &Purpose,
+    password: Option<&Secret>,
+) -> Result<String, Error> {
+    let pair = ensure_absent(CertPair::in_directory(&signing.directory))?;
     let key = KeyPair::generate()?;
     let certificate = sign(signing, &key, purpose, password)?;
-    let authority = files::read(&Authority::files(&signing.ca).certificate)?;
-    let trusted = Authority::files(&signing.directory.join(AUTHORITIES)).certificate;
-    replace(&trusted, authority, Readers::Everybody)?;
-    replace(&pair.private_key, key.serialize_pem(), Readers::Owner)?;
-    replace(&pair.certificate, certificate, Readers::Everybody)?;
+    let ca = files::read(&CertificateAuthority::files(&signing.ca).certificate)?;
+    let trusted = CertificateAuthority::files(&signing.directory.join(CA_DIR)).certificate;
+    write_atomic(&trusted, ca, FileMode::Public)?;
+    write_atomic(&pair.private_key, key.serialize_pem(), FileMode::Private)?;
+    write_atomic(&pair.certificate, certificate, FileMode::Public)?;
     show(&pair.certificate)
 }
 
 /// The key stays, so that one file changes, at once.
-fn renew(signing: &Signing, password: Option<&Secret>) -> Result<String, Error> {
-    let pair = Pair::in_directory(&signing.directory);
-    let old = Details::read(&pair.certificate)?;
+fn renew(signing: &SigningArgs, password: Option<&Secret>) -> Result<String, Error> {
+    let pair = CertPair::in_directory(&signing.directory);
+    let old = CertInfo::read(&pair.certificate)?;
     let new = sign(signing, &pair.key_pair(password)?, &old.purpose, password)?;
     // Or whoever can write the old file could have any name signed.
-    let authority = [Authority::files(&signing.ca).certificate];
-    if verify(&old, &authority, old.not_before).is_err() {
-        return Err(unfit(&pair.certificate, "not issued by this authority"));
+    let ca = [CertificateAuthority::files(&signing.ca).certificate];
+    if verify(&old, &ca, old.not_before).is_err() {
+        return Err(invalid(&pair.certificate, "not issued by this authority"));
     }
-    replace(&pair.certificate, new, Readers::Everybody)?;
+    write_atomic(&pair.certificate, new, FileMode::Public)?;
     show(&pair.certificate)
 }
 
 fn sign(
-    signing: &Signing,
+    signing: &SigningArgs,
     key: &KeyPair,
     purpose: &Purpose,
     password: Option<&Secret>,
 ) -> Result<String, Error> {
-    let (now, life) = (SystemTime::now(), DAY * signing.days.into());
-    let path = Authority::files(&signing.ca).certificate;
-    let end = Details::read(&path)?.not_after;
-    if end < now + life {
-        let problem = format!("expires on {}: ask for fewer --days", date(end));
-        return Err(unfit(&path, &problem));
+    let (now, validity) = (SystemTime::now(), DAY * signing.days.into());
+    let path = CertificateAuthority::files(&signing.ca).certificate;
+    let expiry = CertInfo::read(&path)?.not_after;
+    if expiry < now + validity {
+        let problem = format!("expires on {}: ask for fewer --days", format_date(expiry));
+        return Err(invalid(&path, &problem));
     }
-    Authority::open(&signing.ca, password)?.sign(key, purpose, now, life)
+    CertificateAuthority::open(&signing.ca, password)?.sign(key, purpose, now, validity)
 }
 
 fn show(path: &Path) -> Result<String, Error> {
-    Ok(format!("{}\n{}", path.display(), Details::read(path)?))
+    Ok(format!("{}\n{}", path.display(), CertInfo::read(path)?))
 }
 
-fn check(certs: &Certs, directory: &Path, names: &[String], days: u16) -> Result<String, Error> {
+fn check(
+    certs: &CertsCommand,
+    directory: &Path,
+    names: &[String],
+    days: u16,
+) -> Result<String, Error> {
     let (mut report, mut missing) = (String::new(), names.to_vec());
     for pair in pairs(directory)? {
         let (_, details) = pair.read(certs.password.as_ref())?;
-        let verdict = judge(&details, &certs.authorities, days);
-        let verdict = verdict.map_err(|problem| unfit(&pair.certificate, &problem))?;
-        report += &format!("{}: {verdict}\n", pair.certificate.display());
-        missing.retain(|name| !is_for(&details.certificate, name));
+        let status = check_validity(&details, &certs.ca_paths, days);
+        let status = status.map_err(|problem| invalid(&pair.certificate, &problem))?;
+        report += &format!("{}: {status}\n", pair.certificate.display());
+        missing.retain(|name| !covers_name(&details.certificate, name));
     }
     match missing.first() {
-        Some(name) => Err(unfit(directory, &format!("no certificate is for {name}"))),
+        Some(name) => Err(invalid(directory, &format!("no certificate is for {name}"))),
         None => Ok(report),
     }
 }
 
 /// Whether a peer would accept the certificate from now on for so many days.
-fn judge(details: &Details, authorities: &[PathBuf], days: u16) -> Result<String, String> {
-    let (now, end) = (SystemTime::now(), date(details.not_after));
+fn check_validity(details: &CertInfo, ca_paths: &[PathBuf], days: u16) -> Result<String, String> {
+    let (now, expiry) = (SystemTime::now(), format_date(details.not_after));
     if now < details.not_before {
-        Err(format!("not valid before {}", date(details.not_before)))
+        Err(format!(
+            "not valid before {}",
+            format_date(details.not_before)
+        ))
     } else if details.not_after < now {
-        Err(format!("expired on {end}"))
+        Err(format!("expired on {expiry}"))
     } else if details.not_after < now + DAY * days.into() {
-        Err(format!("expires on {end}, within {days} days"))
+        Err(format!("expires on {expiry}, within {days} days"))
     } else if details.purpose == Purpose::Server(Vec::new()) {
         Err("has no subjectAltName, which most clients need".to_owned())
     } else if details.subject == details.issuer {
-        Ok(format!("self-signed, valid until {end}"))
-    } else if let Err(reason) = verify(details, authorities, now) {
+        Ok(format!("self-signed, valid until {expiry}"))
+    } else if let Err(reason) = verify(details, ca_paths, now) {
         Err(format!(
             "no chain to an authority in CAs or of the system: {reason}"
         ))
     } else {
-        Ok(format!("valid until {end}"))
+        Ok(format!("valid until {expiry}"))
     }
 }
 
 /// All that a server would read there.
-fn pairs(directory: &Path) -> Result<Vec<Pair>, Error> {
-    Ok([vec![Pair::in_directory(directory)], pairs_below(directory)?].concat())
+fn pairs(directory: &Path) -> Result<Vec<CertPair>, Error> {
+    Ok([
+        vec![CertPair::in_directory(directory)],
+        pairs_in_subdirs(directory)?,
+    ]
+    .concat())
 }
 
 /// No key is ever overwritten.
-fn vacant(pair: Pair) -> Result<Pair, Error> {
+fn ensure_absent(pair: CertPair) -> Result<CertPair, Error> {
     for path in [&pair.private_key, &pair.certificate] {
         if path.exists() {
-            return Err(unfit(path, "exists already"));
+            return Err(invalid(path, "exists already"));
         }
     }
     Ok(pair)
 }
 
-fn unfit(path: &Path, problem: &str) -> Error {
-    Error::Unfit {
+fn invalid(path: &Path, problem: &str) -> Error {
+    Error::Invalid {
         path: path.to_owned(),
         problem: problem.to_owned(),
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::CertificateDer;
-use s3wire::iso8601;
+use s3_types::iso8601;
 use sha2::{Digest, Sha256};
 use types::Timestamp;
 use x509_parser::error::X509Error;
@@ -27,7 +27,7 @@ pub(super) enum Purpose {
 
 /// The first certificate of a file, and the chain that it begins.
 #[derive(Debug)]
-pub(super) struct Details {
+pub(super) struct CertInfo {
     pub(super) certificate: CertificateDer<'static>,
     pub(super) intermediates: Vec<CertificateDer<'static>>,
     pub(super) subject: String,
@@ -39,7 +39,7 @@ pub(super) struct Details {
     pub(super) public_key: Vec<u8>,
 }
 
-impl Details {
+impl CertInfo {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
         let mut chain = files::chain(path)?.into_iter();
         let first = chain.next();
@@ -86,14 +86,14 @@ impl Details {
     }
 }
 
-impl fmt::Display for Details {
+impl fmt::Display for CertInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "  Subject: {}", self.subject)?;
         writeln!(f, "  Issuer:  {}", self.issuer)?;
         if !self.names().is_empty() {
             writeln!(f, "  Names:   {}", self.names().join(", "))?;
         }
-        let (from, until) = (date(self.not_before), date(self.not_after));
+        let (from, until) = (format_date(self.not_before), format_date(self.not_after));
         writeln!(f, "  Valid:   {from} to {until}")?;
         let fingerprint = Sha256::digest(&self.certificate)
             .0
@@ -107,7 +107,7 @@ pub(super) fn timestamp(time: SystemTime) -> Timestamp {
     Timestamp::from_millis(since.as_secs().saturating_mul(1000))
 }
 
-pub(super) fn date(time: SystemTime) -> String {
+pub(super) fn format_date(time: SystemTime) -> String {
     iso8601(timestamp(time))
 }
 

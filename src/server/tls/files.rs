@@ -15,24 +15,24 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::CertifiedKey;
 
 use crate::config::Secret;
-use crate::tls::details::Details;
+use crate::tls::details::CertInfo;
 use crate::tls::{Error, key};
 
 /// The sub-directory of trusted authorities, which holds no pair.
-pub(super) const AUTHORITIES: &str = "CAs";
+pub(super) const CA_DIR: &str = "CAs";
 
 /// A certificate chain and its key, each a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct CertPair {
     pub(crate) certificate: PathBuf,
     pub(crate) private_key: PathBuf,
 }
 
 /// What tells that a file has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stamp([Option<(SystemTime, u64)>; 2]);
+pub(crate) struct FileStamp([Option<(SystemTime, u64)>; 2]);
 
-impl Pair {
+impl CertPair {
     pub(crate) fn in_directory(directory: &Path) -> Self {
         Self {
             certificate: directory.join("public.crt"),
@@ -48,21 +48,24 @@ impl Pair {
         }
     }
 
-    pub(crate) fn stamp(&self) -> Stamp {
-        Stamp([&self.certificate, &self.private_key].map(|path| {
+    pub(crate) fn stamp(&self) -> FileStamp {
+        FileStamp([&self.certificate, &self.private_key].map(|path| {
             let found = fs::metadata(path).ok()?;
             Some((found.modified().ok()?, found.len()))
         }))
     }
 
     /// Reads both files; the key must belong to the first certificate.
-    pub(super) fn read(&self, password: Option<&Secret>) -> Result<(CertifiedKey, Details), Error> {
+    pub(super) fn read(
+        &self,
+        password: Option<&Secret>,
+    ) -> Result<(CertifiedKey, CertInfo), Error> {
         let mismatch = |reason| Error::Mismatch {
             certificate: self.certificate.clone(),
             private_key: self.private_key.clone(),
             reason,
         };
-        let details = Details::read(&self.certificate)?;
+        let details = CertInfo::read(&self.certificate)?;
         let key = key::read(&self.private_key, password)?;
         let key = default_provider().key_provider.load_private_key(key);
         let key = key.map_err(mismatch)?;
@@ -98,26 +101,26 @@ pub(super) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
 
 /// Who may read a file, as its mode.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Readers {
-    Owner = 0o600,
-    Everybody = 0o644,
+pub(super) enum FileMode {
+    Private = 0o600,
+    Public = 0o644,
 }
 
 /// Writes a file, and makes its directory. A crash leaves the old content or the new one.
-pub(super) fn replace(
+pub(super) fn write_atomic(
     path: &Path,
     content: impl AsRef<[u8]>,
-    readers: Readers,
+    mode: FileMode,
 ) -> Result<(), Error> {
     let write = || {
         let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let directory = make(parent.unwrap_or(Path::new(".")))?;
+        let directory = create_and_open_dir(parent.unwrap_or(Path::new(".")))?;
         let staged = path.with_extension("new");
         if staged.exists() {
             fs::remove_file(&staged)?;
         }
         let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(readers as u32);
+        options.write(true).create_new(true).mode(mode as u32);
         let mut file = options.open(&staged)?;
         file.write_all(content.as_ref())?;
         file.sync_all()?;
@@ -129,11 +132,11 @@ pub(super) fn replace(
 
 /// Waits until no other process works in a directory, which is made. Others wait until the file is dropped.
 pub(super) fn lock(directory: &Path) -> Result<fs::File, Error> {
-    let locked = make(directory).and_then(|file| file.lock().map(|()| file));
+    let locked = create_and_open_dir(directory).and_then(|file| file.lock().map(|()| file));
     locked.map_err(Error::file(directory))
 }
 
-fn make(directory: &Path) -> std::io::Result<fs::File> {
+fn create_and_open_dir(directory: &Path) -> std::io::Result<fs::File> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o755).create(directory)?;
     fs::File::open(directory)
@@ -141,17 +144,17 @@ fn make(directory: &Path) -> std::io::Result<fs::File> {
 
 /// The pairs in the sub-directories of `directory`, by name. A directory with half a pair is
 /// listed, and fails when it is read.
-pub(crate) fn pairs_below(directory: &Path) -> Result<Vec<Pair>, Error> {
-    let wrong = |reason| Error::File {
+pub(crate) fn pairs_in_subdirs(directory: &Path) -> Result<Vec<CertPair>, Error> {
+    let file_error = |reason| Error::File {
         path: directory.to_owned(),
         reason,
     };
     let mut pairs = Vec::new();
-    for entry in fs::read_dir(directory).map_err(wrong)? {
-        let path = entry.map_err(wrong)?.path();
-        let pair = Pair::in_directory(&path);
-        let meant = pair.certificate.exists() || pair.private_key.exists();
-        if meant && path.file_name().is_some_and(|name| name != AUTHORITIES) {
+    for entry in fs::read_dir(directory).map_err(file_error)? {
+        let path = entry.map_err(file_error)?.path();
+        let pair = CertPair::in_directory(&path);
+        let has_files = pair.certificate.exists() || pair.private_key.exists();
+        if has_files && path.file_name().is_some_and(|name| name != CA_DIR) {
             pairs.push(pair);
         }
     }

@@ -47,10 +47,12 @@ fn is_encrypted(block: &Pem) -> bool {
 fn decrypt(block: &Pem, password: &str) -> Result<PrivateKeyDer<'static>, &'static str> {
     let der = match block.headers().get(LEGACY_HEADER) {
         Some(header) => match header.split_once(',') {
-            Some(("AES-128-CBC", iv)) => legacy::<Aes128>(block.contents(), iv, password),
-            Some(("AES-192-CBC", iv)) => legacy::<Aes192>(block.contents(), iv, password),
-            Some(("AES-256-CBC", iv)) => legacy::<Aes256>(block.contents(), iv, password),
-            Some(("DES-EDE3-CBC", iv)) => legacy::<TdesEde3>(block.contents(), iv, password),
+            Some(("AES-128-CBC", iv)) => decrypt_legacy::<Aes128>(block.contents(), iv, password),
+            Some(("AES-192-CBC", iv)) => decrypt_legacy::<Aes192>(block.contents(), iv, password),
+            Some(("AES-256-CBC", iv)) => decrypt_legacy::<Aes256>(block.contents(), iv, password),
+            Some(("DES-EDE3-CBC", iv)) => {
+                decrypt_legacy::<TdesEde3>(block.contents(), iv, password)
+            }
             _ => return Err(UNKNOWN_CIPHER),
         },
         None => {
@@ -65,7 +67,7 @@ fn decrypt(block: &Pem, password: &str) -> Result<PrivateKeyDer<'static>, &'stat
 }
 
 /// CBC, with the key of OpenSSL's `EVP_BytesToKey`: one round of MD5, salted with the start of the IV.
-fn legacy<C: BlockCipherDecrypt + KeyInit>(
+fn decrypt_legacy<C: BlockCipherDecrypt + KeyInit>(
     encrypted: &[u8],
     iv: &str,
     password: &str,

@@ -21,7 +21,7 @@ fn files(directory: &Path) -> Tls {
     Tls::Files(CertificateFiles {
         certificate: directory.join("public.crt"),
         private_key: directory.join("private.key"),
-        others: Some(directory.to_owned()),
+        extra_certs_dir: Some(directory.to_owned()),
         password: None,
     })
 }
@@ -65,7 +65,7 @@ fn handshake(
 }
 
 #[test]
-fn bad_files_stop_the_start_in_one_line() {
+fn invalid_files_fail_with_one_line_error() {
     let dir = tempfile::tempdir().unwrap();
     let tls = files(dir.path());
     let failure = || {
@@ -94,7 +94,7 @@ fn bad_files_stop_the_start_in_one_line() {
 }
 
 #[test]
-fn each_name_gets_its_certificate_and_strangers_the_main_one() {
+fn selects_certificate_by_sni_or_falls_back_to_default() {
     let dir = tempfile::tempdir().unwrap();
     let main = write_pair(dir.path(), "main.example");
     let wild = write_pair(&dir.path().join("wild"), "*.other.example");
@@ -110,12 +110,12 @@ fn each_name_gets_its_certificate_and_strangers_the_main_one() {
         Ok(wild)
     );
     assert!(handshake(&certificates, &roots, "stranger.example").is_err());
-    let chosen = certificates.choose(Some("stranger.example")).unwrap();
+    let chosen = certificates.select(Some("stranger.example")).unwrap();
     assert_eq!(chosen.cert, [main]);
 }
 
 #[test]
-fn new_files_are_taken_up_and_bad_ones_leave_the_old() {
+fn reloads_valid_files_and_keeps_previous_on_error() {
     let dir = tempfile::tempdir().unwrap();
     let first = write_pair(dir.path(), "a.example");
     let certificates = load(&files(dir.path()));
@@ -131,8 +131,8 @@ fn new_files_are_taken_up_and_bad_ones_leave_the_old() {
         "not a key, and of another length",
     )
     .unwrap();
-    let (taken, refused) = certificates.refresh();
-    assert_eq!((taken, refused.len()), (0, 1));
+    let (reloaded, errors) = certificates.refresh();
+    assert_eq!((reloaded, errors.len()), (0, 1));
     assert_eq!(certificates.refresh().1.len(), 0, "said once");
     assert_eq!(
         handshake(&certificates, from_ref(&first), "a.example"),
@@ -148,27 +148,27 @@ fn new_files_are_taken_up_and_bad_ones_leave_the_old() {
     );
 
     let second = write_pair(dir.path(), "a.example");
-    let more = write_pair(&dir.path().join("more"), "b.example");
+    let extra = write_pair(&dir.path().join("more"), "b.example");
     assert_eq!(certificates.refresh().0, 2);
-    let roots = [first, second.clone(), more.clone()];
+    let roots = [first, second.clone(), extra.clone()];
     assert_eq!(
         handshake(&certificates, &roots, "a.example"),
         Ok(second.clone())
     );
-    assert_eq!(handshake(&certificates, &roots, "b.example"), Ok(more));
+    assert_eq!(handshake(&certificates, &roots, "b.example"), Ok(extra));
     fs::remove_dir_all(dir.path().join("more")).unwrap();
     certificates.refresh();
     assert_eq!(
-        certificates.choose(Some("b.example")).unwrap().cert,
+        certificates.select(Some("b.example")).unwrap().cert,
         [second]
     );
 }
 
 #[test]
-fn an_authority_of_our_own_serves_clients_that_trust_it() {
+fn generated_certificate_verifies_against_generated_ca() {
     let dir = tempfile::tempdir().unwrap();
     let certificates = load(&Tls::Auto(dir.path().to_owned()));
-    let path = certificates.own_authority().unwrap();
+    let path = certificates.generated_ca_path().unwrap();
     let root: CertificateDer<'static> =
         rustls::pki_types::pem::PemObject::from_pem_file(path).unwrap();
     for name in ["localhost", "127.0.0.1", "::1"] {

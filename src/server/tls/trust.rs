@@ -17,53 +17,54 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 
 use super::Error;
-use super::details::{Details, Purpose};
+use super::details::{CertInfo, Purpose};
 
 /// TLS for its own requests, by the authorities in these files and directories, as far as they are there.
-pub(crate) fn client_config(places: &[PathBuf]) -> ClientConfig {
-    trusting(places).with_no_client_auth()
+pub(crate) fn client_config(ca_paths: &[PathBuf]) -> ClientConfig {
+    client_builder(ca_paths).with_no_client_auth()
 }
 
 /// The same, for those who want to see a certificate.
-pub(crate) fn client_config_with(
-    places: &[PathBuf],
+pub(crate) fn client_config_with_cert(
+    ca_paths: &[PathBuf],
     (certificate, key): &(PathBuf, PathBuf),
 ) -> io::Result<ClientConfig> {
     let chain = CertificateDer::pem_file_iter(certificate).map_err(io::Error::other)?;
     let chain: Result<Vec<CertificateDer<'static>>, _> = chain.collect();
     let key = PrivateKeyDer::from_pem_file(key).map_err(io::Error::other)?;
-    let config = trusting(places).with_client_auth_cert(chain.map_err(io::Error::other)?, key);
+    let config =
+        client_builder(ca_paths).with_client_auth_cert(chain.map_err(io::Error::other)?, key);
     config.map_err(io::Error::other)
 }
 
-fn trusting(places: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+fn client_builder(ca_paths: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_safe_default_protocol_versions();
     let config = config.expect("the provider knows the default versions");
-    let judge = client::Judge::new(certificates(places), Vec::new());
+    let verifier = cli::CertVerifier::new(load_certificates(ca_paths), Vec::new());
     let config = config.dangerous();
-    config.with_custom_certificate_verifier(Arc::new(judge))
+    config.with_custom_certificate_verifier(Arc::new(verifier))
 }
 
 /// Looks at what clients show, who need not show anything, by the authorities in these places. Without a place, nobody is
 /// asked for a certificate.
-pub(super) fn client_verifier(places: &[PathBuf]) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    if places.is_empty() {
+pub(super) fn client_verifier(ca_paths: &[PathBuf]) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    if ca_paths.is_empty() {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let (roots, provider) = (Arc::new(roots(places)), Arc::new(default_provider()));
+    let (roots, provider) = (Arc::new(roots(ca_paths)), Arc::new(default_provider()));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
     let verifier = verifier.allow_unauthenticated().build();
-    verifier.map_err(|reason| Error::Clients {
-        places: places.to_vec(),
+    verifier.map_err(|reason| Error::ClientVerifier {
+        places: ca_paths.to_vec(),
         reason,
     })
 }
 
 /// Whether the chain leads to an authority in these places, and is valid for its purpose at that time.
 pub(super) fn verify(
-    details: &Details,
-    places: &[PathBuf],
+    details: &CertInfo,
+    ca_paths: &[PathBuf],
     at: SystemTime,
 ) -> Result<(), rustls::Error> {
     let (first, rest) = (&details.certificate, &details.intermediates);
@@ -72,47 +73,54 @@ pub(super) fn verify(
         Purpose::Server(_) => {
             let first = ParsedCertificate::try_from(first)?;
             let algorithms = default_provider().signature_verification_algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&first, &roots(places), rest, at, algorithms)
+            verify_server_cert_signed_by_trust_anchor(
+                &first,
+                &roots(ca_paths),
+                rest,
+                at,
+                algorithms,
+            )
         }
         Purpose::Client(_) => {
-            let verifier = client_verifier(places).map_err(|_| CertificateError::UnknownIssuer)?;
+            let verifier =
+                client_verifier(ca_paths).map_err(|_| CertificateError::UnknownIssuer)?;
             verifier.verify_client_cert(first, rest, at).map(drop)
         }
     }
 }
 
 /// Whether a certificate is for this DNS name or IP address.
-pub(super) fn is_for(certificate: &CertificateDer<'_>, name: &str) -> bool {
+pub(super) fn covers_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let parsed = ParsedCertificate::try_from(certificate).ok();
     let both = parsed.zip(ServerName::try_from(name).ok());
     both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
 }
 
-fn roots(places: &[PathBuf]) -> RootCertStore {
+fn roots(ca_paths: &[PathBuf]) -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(places));
+    roots.add_parsable_certificates(load_certificates(ca_paths));
     roots
 }
 
-fn certificates(places: &[PathBuf]) -> Vec<CertificateDer<'static>> {
+fn load_certificates(ca_paths: &[PathBuf]) -> Vec<CertificateDer<'static>> {
     let mut all = Vec::new();
-    for file in places.iter().flat_map(|place| files(place)) {
+    for file in ca_paths.iter().flat_map(|path| list_files(path)) {
         let Ok(text) = fs::read(&file) else { continue };
         let found: Vec<_> = CertificateDer::pem_slice_iter(&text).flatten().collect();
-        let (added, odd) = RootCertStore::empty().add_parsable_certificates(found.clone());
-        if added == 0 || odd > 0 {
+        let (added, invalid) = RootCertStore::empty().add_parsable_certificates(found.clone());
+        if added == 0 || invalid > 0 {
             let file = file.display();
-            tracing::warn!(%file, added, odd, "not all of these authorities are understood");
+            tracing::warn!(%file, added, invalid, "not all of these authorities are understood");
         }
         all.extend(found);
     }
     all
 }
 
-fn files(place: &Path) -> Vec<PathBuf> {
-    match fs::read_dir(place) {
+fn list_files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
-        Err(_) if place.is_file() => vec![place.to_owned()],
+        Err(_) if path.is_file() => vec![path.to_owned()],
         Err(_) => Vec::new(),
     }
 }

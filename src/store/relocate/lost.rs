@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::NO_SHARD;
-use quorum::Places;
+use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{Head, Order, Placed, WriteSet};
+use types::{DataLocation, RecordHeader, SequenceNumber, WriteSet};
 
-use super::{Arrival, Copies, predecessor};
-use crate::commit::{Parcel, commit_again};
+use super::{StagedCopies, StagedCopy, predecessor};
+use crate::commit::{CommitPayload, replicate_record};
 use crate::damage::DamageKind;
 use crate::error::{Cause, Error};
-use crate::heal::Depth;
-use crate::holder::{Lease, NOT_MINE};
+use crate::heal::HealDepth;
+use crate::leaseholder::{Lease, NOT_LEASEHOLDER};
 use crate::lost::header_only;
-use crate::moving::{Crossing, Side};
-use crate::properties::{Extent, Properties};
-use crate::rewrite::find_row;
+use crate::metadata::{Extent, ObjectMetadata};
+use crate::migration::{KeyMigration, MigrationSide};
+use crate::rewrite::fetch_record;
 use crate::set::ErasureSet;
 
 /// How long a key must stay unreadable before its remaining shards are left behind. A read error
@@ -32,7 +32,7 @@ const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::MigrationNeedsAllD
 /// What accompanies the copy of a lost version.
 pub(super) struct LostCopy {
     /// The copy of the content that the version overwrote.
-    replaced: Option<Box<Arrival>>,
+    replaced: Option<Box<StagedCopy>>,
 }
 
 /// Releases a lease when dropped, because one of its sequence numbers will never be marked
@@ -42,90 +42,101 @@ pub(super) struct LeaseRelease<'a>(&'a ErasureSet, Option<Lease>);
 impl Drop for LeaseRelease<'_> {
     fn drop(&mut self) {
         if let Some(lease) = self.1 {
-            self.0.holder.give_up(lease);
+            self.0.leaseholder.release_lease(lease);
         }
     }
 }
 
-impl Crossing {
+impl KeyMigration {
     /// Starts or ends the key's grace period after an attempt to move it.
     pub(super) fn track_damage(&self, error: Option<&Error>) {
-        let (mut since, register) = (self.old.unmovable_since.lock(), self.spot().register);
+        let (mut since, record_key) = (
+            self.source.unmovable_since.lock(),
+            self.key_location().record_key,
+        );
         match error {
-            Some(Error::Damaged) => _ = since.entry(register).or_insert_with(Instant::now),
+            Some(Error::Damaged) => _ = since.entry(record_key).or_insert_with(Instant::now),
             Some(_) => {}
-            None => _ = since.remove(&register),
+            None => _ = since.remove(&record_key),
         }
     }
 
     /// Copies what remains of the key's lost versions, once the grace period has passed.
-    pub(super) async fn copy_lost(&self) -> Result<Copies, Error> {
-        let (spot, mut copies) = (self.spot(), Copies::new());
-        let since = self.old.unmovable_since.lock().get(&spot.register).copied();
+    pub(super) async fn copy_lost(&self) -> Result<StagedCopies, Error> {
+        let (loc, mut copies) = (self.key_location(), StagedCopies::new());
+        let since = self
+            .source
+            .unmovable_since
+            .lock()
+            .get(&loc.record_key)
+            .copied();
         if since.is_none_or(|since| since.elapsed() < GRACE_PERIOD) {
             return Ok(copies);
         }
-        let mut damaged = self.old.damaged_versions(&spot, Depth::Shards).await?;
+        let mut damaged = self
+            .source
+            .damaged_versions(&loc, HealDepth::Shards)
+            .await?;
         damaged.retain(|version| version.kind == DamageKind::Lost);
-        if !damaged.is_empty() && self.new.writable() < self.new.len() {
+        if !damaged.is_empty() && self.target.writable_count() < self.target.len() {
             return Err(DESTINATION_DEGRADED);
         }
         for version in damaged {
-            let head = &version.head;
-            let mut copy = match self.copy(head, true).await {
-                Err(Error::Damaged) => self.copy_without_shards(head).await?,
+            let header = &version.header;
+            let mut copy = match self.stage_copy(header, true).await {
+                Err(Error::Damaged) => self.copy_without_shards(header).await?,
                 copy => copy?,
             };
-            let replaced = match version.previous.filter(|it| it.version == head.version) {
-                Some(previous) => Some(Box::new(self.copy(&previous, false).await?)),
+            let replaced = match version.previous.filter(|it| it.version == header.version) {
+                Some(previous) => Some(Box::new(self.stage_copy(&previous, false).await?)),
                 None => None,
             };
             copy.lost = Some(LostCopy { replaced });
-            copies.insert(head.order, copy);
+            copies.insert(header.seq, copy);
         }
         Ok(copies)
     }
 
     /// Adapts an extent without shards to the size of the new set.
     pub(super) fn adapt_lost_extent(&self, extent: &mut Extent) {
-        extent.geometry = self.new.standard;
-        extent.rotation = self.spot().rotation(extent.geometry);
+        extent.geometry = self.target.standard;
+        extent.rotation = self.key_location().rotation(extent.geometry);
     }
 
-    async fn copy_without_shards(&self, head: &Head) -> Result<Arrival, Error> {
-        let (spot, geometry) = (self.spot(), self.new.standard);
-        let rotation = spot.rotation(geometry);
-        let mut row = header_only(Head {
-            order: Order::ZERO,
+    async fn copy_without_shards(&self, header: &RecordHeader) -> Result<StagedCopy, Error> {
+        let (loc, geometry) = (self.key_location(), self.target.standard);
+        let rotation = loc.rotation(geometry);
+        let mut record = header_only(RecordHeader {
+            seq: SequenceNumber::ZERO,
             geometry,
             rotation,
             write_set: WriteSet::Any,
-            ..*head
+            ..*header
         });
-        let properties = match find_row(&self.old, &spot.register, spot.slot, head).await {
+        let metadata = match fetch_record(&self.source, &loc.record_key, loc.slot, header).await {
             Err(Error::Damaged) => None,
-            original => Properties::decode(&original?.tail).ok(),
+            original => ObjectMetadata::decode(&original?.metadata).ok(),
         };
-        if let Some(mut properties) = properties {
-            if head.placed == Placed::Parts {
+        if let Some(mut metadata) = metadata {
+            if header.location == DataLocation::Parts {
                 // Lost parts were skipped, so the copy failed for another reason.
                 return Err(Error::Damaged);
             }
-            properties
+            metadata
                 .extents
                 .iter_mut()
                 .for_each(|it| self.adapt_lost_extent(it));
-            let row = Arc::make_mut(&mut row);
-            (row.files, row.tail) = (properties.files().collect(), properties.encode());
+            let record = Arc::make_mut(&mut record);
+            (record.files, record.metadata) = (metadata.files().collect(), metadata.encode());
         }
-        let parcel = Parcel {
-            register: spot.register,
-            row,
-            inline: vec![Some(NO_SHARD); self.new.len()],
-            ready: Places::all(self.new.len()),
+        let payload = CommitPayload {
+            record_key: loc.record_key,
+            record,
+            inline: vec![Some(NO_SHARD); self.target.len()],
+            ready: DriveMask::all(self.target.len()),
         };
-        Ok(Arrival {
-            parcel,
+        Ok(StagedCopy {
+            payload,
             parts: None,
             lost: None,
         })
@@ -134,27 +145,32 @@ impl Crossing {
     /// Writes a lost version to the new set. Drop the result before the key is unlocked.
     pub(super) async fn commit_lost(
         &self,
-        new: &Side<'_>,
-        copy: Arrival,
+        target: &MigrationSide<'_>,
+        copy: StagedCopy,
         lost: LostCopy,
     ) -> Result<LeaseRelease<'_>, Error> {
-        let (holder, lease, spot) = (&self.new.holder, new.decided.lease, self.spot());
-        let mut release = LeaseRelease(&self.new, Some(lease));
-        let first = holder.issue(lease)?;
+        let (leaseholder, lease, loc) = (
+            &self.target.leaseholder,
+            target.recovered.lease,
+            self.key_location(),
+        );
+        let mut release = LeaseRelease(&self.target, Some(lease));
+        let first = leaseholder.next_seq(lease)?;
         if let Some(replaced) = lost.replaced {
             // The lost record goes first, so that the older content is never current. It stays
             // unmarked, so that the drives retain both.
-            self.write_to_all(new, copy, holder.issue(lease)?).await?;
-            self.write_to_all(new, *replaced, first).await?;
+            self.write_to_all(target, copy, leaseholder.next_seq(lease)?)
+                .await?;
+            self.write_to_all(target, *replaced, first).await?;
         } else {
-            self.write_to_all(new, copy, first).await?;
+            self.write_to_all(target, copy, first).await?;
             release.1 = None;
         }
-        holder.settled(spot.slot, first);
-        self.new
-            .hints
-            .note(&spot.register, spot.slot, Depth::Shards);
-        let object = self.new.object_name(&spot.register);
+        leaseholder.mark_committed(loc.slot, first);
+        self.target
+            .heal_queue
+            .push(&loc.record_key, loc.slot, HealDepth::Shards);
+        let object = self.target.object_name(&loc.record_key);
         tracing::warn!(
             object,
             "moved a lost version to another pool without its unreadable data"
@@ -164,22 +180,22 @@ impl Crossing {
 
     async fn write_to_all(
         &self,
-        new: &Side<'_>,
-        mut copy: Arrival,
-        order: Order,
+        target: &MigrationSide<'_>,
+        mut copy: StagedCopy,
+        seq: SequenceNumber,
     ) -> Result<(), Error> {
-        let lease = new.decided.lease;
+        let lease = target.recovered.lease;
         if copy
             .parts
             .as_ref()
             .is_some_and(|parts| parts.lease != lease)
         {
-            return Err(NOT_MINE);
+            return Err(NOT_LEASEHOLDER);
         }
-        let head = &mut Arc::make_mut(&mut copy.parcel.row).head;
-        (head.order, head.prev) = (order, predecessor(head, &new.decided.history.versions));
-        let written = commit_again(&self.new, lease, copy.parcel).await;
-        (usize::try_from(written) == Ok(self.new.len()))
+        let header = &mut Arc::make_mut(&mut copy.payload.record).header;
+        (header.seq, header.prev) = (seq, predecessor(header, &target.recovered.history.versions));
+        let written = replicate_record(&self.target, lease, copy.payload).await;
+        (usize::try_from(written) == Ok(self.target.len()))
             .then_some(())
             .ok_or(DESTINATION_DEGRADED)
     }

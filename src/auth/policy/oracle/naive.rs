@@ -5,74 +5,83 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use super::Written;
+use super::PolicyDocuments;
 
 /// Whoever asks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Who {
-    Nobody,
+pub(super) enum TestCaller {
+    Anonymous,
     Root,
     User(&'static str),
 }
 
 /// A question, and all that is known of it.
 #[derive(Debug)]
-pub(super) struct Asked {
-    pub(super) who: Who,
+pub(super) struct TestRequest {
+    pub(super) caller: TestCaller,
     pub(super) action: &'static str,
     /// Empty, a bucket, or an object behind its bucket and a slash.
     pub(super) resource: &'static str,
     /// By keys in lower case.
-    pub(super) facts: BTreeMap<&'static str, Vec<&'static str>>,
+    pub(super) values: BTreeMap<&'static str, Vec<&'static str>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Said {
-    Nothing,
+enum Decision {
+    NoMatch,
     Allow,
     Deny,
 }
 
 /// Whether somebody may, by the policies of the user, the bucket and the key.
-pub(super) fn may(by: &Written, asked: &Asked) -> bool {
-    let owned = [
+pub(super) fn is_authorized(documents: &PolicyDocuments, request: &TestRequest) -> bool {
+    let policy_actions = [
         "s3:DeleteBucketPolicy",
         "s3:GetBucketPolicy",
         "s3:PutBucketPolicy",
     ];
-    let own = by.user.iter().map(|policy| say(policy, false, asked));
-    let mut said: Vec<Said> = own.collect();
-    let by_bucket = by.bucket.as_ref().map(|policy| say(policy, true, asked));
-    let is_moot = by_bucket == Some(Said::Allow) && owned.contains(&asked.action);
-    said.extend(by_bucket.filter(|_| !is_moot));
-    let is_allowed = said.contains(&Said::Allow) && !said.contains(&Said::Deny);
-    let is_within = by
-        .key
+    let by_user = documents
+        .user
+        .iter()
+        .map(|policy| evaluate(policy, false, request));
+    let mut decisions: Vec<Decision> = by_user.collect();
+    let by_bucket = documents
+        .bucket
         .as_ref()
-        .is_none_or(|policy| say(policy, false, asked) == Said::Allow);
-    (is_allowed || asked.who == Who::Root) && is_within
+        .map(|policy| evaluate(policy, true, request));
+    let is_ignored = by_bucket == Some(Decision::Allow) && policy_actions.contains(&request.action);
+    decisions.extend(by_bucket.filter(|_| !is_ignored));
+    let is_allowed = decisions.contains(&Decision::Allow) && !decisions.contains(&Decision::Deny);
+    let inline_allows = documents
+        .inline
+        .as_ref()
+        .is_none_or(|policy| evaluate(policy, false, request) == Decision::Allow);
+    (is_allowed || request.caller == TestCaller::Root) && inline_allows
 }
 
-fn say(policy: &Value, of_bucket: bool, asked: &Asked) -> Said {
-    let mut said = Said::Nothing;
+fn evaluate(policy: &Value, for_bucket: bool, request: &TestRequest) -> Decision {
+    let mut decision = Decision::NoMatch;
     for statement in list(&policy["Statement"]) {
-        let holds = (!of_bucket || is_named(statement, "Principal", |one| is_who(one, asked)))
-            && is_named(statement, "Action", |one| {
-                like(
-                    &wild(&one.to_lowercase(), &asked.facts),
-                    &asked.action.to_lowercase(),
+        let applies = (!for_bucket
+            || element_matches(statement, "Principal", |one| {
+                principal_matches(one, request)
+            }))
+            && element_matches(statement, "Action", |one| {
+                glob_matches(
+                    &tokenize(&one.to_lowercase(), &request.values),
+                    &request.action.to_lowercase(),
                 )
             })
-            && is_resource(statement, of_bucket, asked)
-            && conditions(statement, asked);
-        if holds && statement["Effect"] == "Deny" {
-            return Said::Deny;
+            && resource_matches(statement, for_bucket, request)
+            && conditions(statement, request);
+        if applies && statement["Effect"] == "Deny" {
+            return Decision::Deny;
         }
-        if holds {
-            said = Said::Allow;
+        if applies {
+            decision = Decision::Allow;
         }
     }
-    said
+    decision
 }
 
 /// One, or a list.
@@ -84,7 +93,7 @@ fn list(value: &Value) -> Vec<&Value> {
     }
 }
 
-fn texts(value: &Value) -> Vec<&str> {
+fn strings(value: &Value) -> Vec<&str> {
     list(value)
         .into_iter()
         .map(|text| text.as_str().unwrap())
@@ -92,10 +101,10 @@ fn texts(value: &Value) -> Vec<&str> {
 }
 
 /// Whether a statement names something, or does not by `Not`.
-fn is_named(statement: &Value, field: &str, is: impl Fn(&str) -> bool) -> bool {
+fn element_matches(statement: &Value, field: &str, is_match: impl Fn(&str) -> bool) -> bool {
     let names = |value: &Value| match value.get("AWS") {
-        Some(names) => texts(names).into_iter().any(&is),
-        None => texts(value).into_iter().any(&is),
+        Some(names) => strings(names).into_iter().any(&is_match),
+        None => strings(value).into_iter().any(&is_match),
     };
     match statement.get(format!("Not{field}")) {
         Some(not) => !names(not),
@@ -103,35 +112,36 @@ fn is_named(statement: &Value, field: &str, is: impl Fn(&str) -> bool) -> bool {
     }
 }
 
-fn is_who(named: &str, asked: &Asked) -> bool {
-    match asked.who {
-        _ if named == "*" => true,
-        Who::User(name) => named.ends_with(&format!(":user/{name}")),
+fn principal_matches(principal: &str, request: &TestRequest) -> bool {
+    match request.caller {
+        _ if principal == "*" => true,
+        TestCaller::User(name) => principal.ends_with(&format!(":user/{name}")),
         _ => false,
     }
 }
 
-fn is_resource(statement: &Value, of_bucket: bool, asked: &Asked) -> bool {
+fn resource_matches(statement: &Value, for_bucket: bool, request: &TestRequest) -> bool {
     let is_deny = statement["Effect"] == "Deny";
-    if !asked.action.starts_with("s3:") {
+    if !request.action.starts_with("s3:") {
         let is_wildcard = |arn: &&str| ["*", "arn:aws:s3:::*"].contains(arn);
-        return !of_bucket && (is_deny || texts(&statement["Resource"]).iter().any(is_wildcard));
+        return !for_bucket && (is_deny || strings(&statement["Resource"]).iter().any(is_wildcard));
     }
-    let is_read = asked.action.starts_with("s3:Get") || asked.action.starts_with("s3:List");
+    let is_read = request.action.starts_with("s3:Get") || request.action.starts_with("s3:List");
     let is_exclusion = statement.get("NotResource").is_some();
-    let prefix_counts = !of_bucket && (is_read || is_deny != is_exclusion);
-    let whole = format!("arn:aws:s3:::{}", asked.resource);
-    let is_bucket = !asked.resource.is_empty() && !asked.resource.contains('/');
-    is_named(statement, "Resource", |pattern| {
-        let pattern = wild(pattern, &asked.facts);
-        like(&pattern, &whole) || prefix_counts && is_bucket && like(&pattern, &format!("{whole}/"))
+    let prefix_counts = !for_bucket && (is_read || is_deny != is_exclusion);
+    let full_arn = format!("arn:aws:s3:::{}", request.resource);
+    let is_bucket = !request.resource.is_empty() && !request.resource.contains('/');
+    element_matches(statement, "Resource", |pattern| {
+        let pattern = tokenize(pattern, &request.values);
+        glob_matches(&pattern, &full_arn)
+            || prefix_counts && is_bucket && glob_matches(&pattern, &format!("{full_arn}/"))
     })
 }
 
 /// One place of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Is(char),
+enum Token {
+    Char(char),
     One,
     Any,
     /// What no text has.
@@ -139,8 +149,8 @@ enum Place {
 }
 
 /// A pattern with its variables replaced.
-fn wild(pattern: &str, facts: &BTreeMap<&'static str, Vec<&'static str>>) -> Vec<Place> {
-    let mut places = Vec::new();
+fn tokenize(pattern: &str, values: &BTreeMap<&'static str, Vec<&'static str>>) -> Vec<Token> {
+    let mut tokens = Vec::new();
     let mut rest = pattern;
     while !rest.is_empty() {
         if let Some((inside, after)) = rest
@@ -152,97 +162,99 @@ fn wild(pattern: &str, facts: &BTreeMap<&'static str, Vec<&'static str>>) -> Vec
                 .map_or((inside, None), |(name, rest)| {
                     (name, Some(rest.trim_end_matches('\'')))
                 });
-            let value = match facts.get(name.to_lowercase().as_str()).map(Vec::as_slice) {
+            let value = match values.get(name.to_lowercase().as_str()).map(Vec::as_slice) {
                 _ if ["*", "?", "$"].contains(&inside) => Some(inside),
                 Some([value]) => Some(*value),
                 _ => default,
             };
             match value {
-                Some(value) => places.extend(value.chars().map(Place::Is)),
-                None => places.push(Place::Never),
+                Some(value) => tokens.extend(value.chars().map(Token::Char)),
+                None => tokens.push(Token::Never),
             }
             rest = after;
             continue;
         }
         let next = rest.chars().next().unwrap();
-        places.push(match next {
-            '*' => Place::Any,
-            '?' => Place::One,
-            other => Place::Is(other),
+        tokens.push(match next {
+            '*' => Token::Any,
+            '?' => Token::One,
+            other => Token::Char(other),
         });
         rest = &rest[next.len_utf8()..];
     }
-    places
+    tokens
 }
 
-fn like(pattern: &[Place], text: &str) -> bool {
+fn glob_matches(pattern: &[Token], text: &str) -> bool {
     let first = text.chars().next();
     let after = &text[first.map_or(0, char::len_utf8)..];
     match pattern.split_first() {
         None => text.is_empty(),
-        Some((Place::Any, others)) => like(others, text) || first.is_some() && like(pattern, after),
-        Some((Place::One, others)) => first.is_some() && like(others, after),
-        Some((Place::Is(one), others)) => first == Some(*one) && like(others, after),
-        Some((Place::Never, _)) => false,
+        Some((Token::Any, others)) => {
+            glob_matches(others, text) || first.is_some() && glob_matches(pattern, after)
+        }
+        Some((Token::One, others)) => first.is_some() && glob_matches(others, after),
+        Some((Token::Char(one), others)) => first == Some(*one) && glob_matches(others, after),
+        Some((Token::Never, _)) => false,
     }
 }
 
-fn conditions(statement: &Value, asked: &Asked) -> bool {
+fn conditions(statement: &Value, request: &TestRequest) -> bool {
     let Some(operators) = statement["Condition"].as_object() else {
         return true;
     };
     operators.iter().all(|(operator, keys)| {
         let mut keys = keys.as_object().unwrap().iter();
-        keys.all(|(key, wanted)| {
-            let found = asked.facts.get(key.to_lowercase().as_str());
+        keys.all(|(key, expected)| {
+            let actual = request.values.get(key.to_lowercase().as_str());
             condition(
                 operator,
-                &texts(wanted),
-                found.map_or(&[], Vec::as_slice),
-                asked,
+                &strings(expected),
+                actual.map_or(&[], Vec::as_slice),
+                request,
             )
         })
     })
 }
 
-fn condition(operator: &str, wanted: &[&str], found: &[&str], asked: &Asked) -> bool {
+fn condition(operator: &str, expected: &[&str], actual: &[&str], request: &TestRequest) -> bool {
     if operator == "Null" {
-        return wanted.contains(&if found.is_empty() { "true" } else { "false" });
+        return expected.contains(&if actual.is_empty() { "true" } else { "false" });
     }
     let (set, operator) = operator.split_once(':').unwrap_or(("", operator));
     let (operator, if_exists) = match operator.strip_suffix("IfExists") {
         Some(operator) => (operator, true),
         None => (operator, false),
     };
-    if if_exists && found.is_empty() {
+    if if_exists && actual.is_empty() {
         return true;
     }
-    let is_not = operator.contains("Not");
+    let negated = operator.contains("Not");
     let operator = operator.replace("Not", "");
     let matches = |value: &&str| {
-        wanted
+        expected
             .iter()
-            .any(|wanted| compare(&operator, wanted, value, asked))
+            .any(|expected| compare(&operator, expected, value, request))
     };
     match set {
-        "ForAllValues" => found.iter().all(|value| matches(value) != is_not),
-        "ForAnyValue" => found.iter().any(|value| matches(value) != is_not),
-        _ => found.iter().any(matches) != is_not,
+        "ForAllValues" => actual.iter().all(|value| matches(value) != negated),
+        "ForAnyValue" => actual.iter().any(|value| matches(value) != negated),
+        _ => actual.iter().any(matches) != negated,
     }
 }
 
-fn compare(operator: &str, wanted: &str, value: &str, asked: &Asked) -> bool {
+fn compare(operator: &str, expected: &str, value: &str, request: &TestRequest) -> bool {
     let plain = |text: &str, fold: bool| {
-        let places = wild(text, &asked.facts)
+        let tokens = tokenize(text, &request.values)
             .into_iter()
-            .map(|place| match place {
-                Place::Any => '*'.to_string(),
-                Place::One => '?'.to_string(),
-                Place::Is(one) if fold => one.to_lowercase().collect(),
-                Place::Is(one) => one.to_string(),
-                Place::Never => "\0".to_owned(),
+            .map(|token| match token {
+                Token::Any => '*'.to_string(),
+                Token::One => '?'.to_string(),
+                Token::Char(one) if fold => one.to_lowercase().collect(),
+                Token::Char(one) => one.to_string(),
+                Token::Never => "\0".to_owned(),
             });
-        places.collect::<String>()
+        tokens.collect::<String>()
     };
     let order = |one: f64, other: f64| match operator {
         _ if operator.ends_with("LessThan") => one < other,
@@ -252,25 +264,27 @@ fn compare(operator: &str, wanted: &str, value: &str, asked: &Asked) -> bool {
         _ => one == other,
     };
     match operator {
-        "StringEquals" => plain(wanted, false) == value,
-        "StringEqualsIgnoreCase" => plain(wanted, true) == value.to_lowercase(),
-        "StringLike" => like(&wild(wanted, &asked.facts), value),
-        "Bool" => wanted == value,
-        "IpAddress" => is_in(wanted, value),
+        "StringEquals" => plain(expected, false) == value,
+        "StringEqualsIgnoreCase" => plain(expected, true) == value.to_lowercase(),
+        "StringLike" => glob_matches(&tokenize(expected, &request.values), value),
+        "Bool" => expected == value,
+        "IpAddress" => network_contains(expected, value),
         // Our names have colons in no variable, and no wildcard for several parts.
         "ArnEquals" | "ArnLike" => {
-            let (wanted, value): (Vec<_>, Vec<_>) = (
-                wanted.splitn(6, ':').collect(),
+            let (expected, value): (Vec<_>, Vec<_>) = (
+                expected.splitn(6, ':').collect(),
                 value.splitn(6, ':').collect(),
             );
-            let mut parts = wanted.iter().zip(&value);
-            wanted.len() == value.len()
-                && parts.all(|(wanted, part)| like(&wild(wanted, &asked.facts), part))
+            let mut parts = expected.iter().zip(&value);
+            expected.len() == value.len()
+                && parts.all(|(expected, part)| {
+                    glob_matches(&tokenize(expected, &request.values), part)
+                })
         }
         _ if operator.starts_with("Numeric") => value
             .parse()
-            .is_ok_and(|value| order(value, wanted.parse().unwrap())),
-        _ if operator.starts_with("Date") => order(seconds(value), seconds(wanted)),
+            .is_ok_and(|value| order(value, expected.parse().unwrap())),
+        _ if operator.starts_with("Date") => order(seconds(value), seconds(expected)),
         _ => panic!("{operator}"),
     }
 }
@@ -284,7 +298,7 @@ fn seconds(text: &str) -> f64 {
     }
 }
 
-fn is_in(network: &str, address: &str) -> bool {
+fn network_contains(network: &str, address: &str) -> bool {
     let bits = |text: &str| match text.parse().unwrap() {
         IpAddr::V4(address) => format!("{:032b}", address.to_bits()),
         IpAddr::V6(address) => format!("{:0128b}", address.to_bits()),

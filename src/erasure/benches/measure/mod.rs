@@ -14,7 +14,7 @@ const SMALL_LEN: usize = 256 << 10;
 const RING_BLOCKS: usize = 192;
 const PAGE_LEN: usize = 4096;
 const ROUNDS: usize = 8;
-const ROUND: Duration = Duration::from_millis(10);
+const ROUND_DURATION: Duration = Duration::from_millis(10);
 
 /// The geometries that are measured.
 pub(crate) const GEOMETRIES: [(usize, usize); 5] = [(2, 2), (4, 2), (8, 4), (12, 4), (8, 8)];
@@ -39,8 +39,8 @@ pub(crate) fn measure(coder: &dyn Coder, data: usize, parity: usize) -> Speed {
     let rebuild = |shards: &mut [&mut [u8]]| coder.rebuild(shards);
     let settings = [(1, SMALL_LEN), (1, BLOCK_LEN), (RING_BLOCKS, BLOCK_LEN)];
     Speed {
-        encode: settings.map(|(blocks, len)| best(data, parity, blocks, len, &encode)),
-        rebuild: settings.map(|(blocks, len)| best(data, parity, blocks, len, &rebuild)),
+        encode: settings.map(|(blocks, len)| best_throughput(data, parity, blocks, len, &encode)),
+        rebuild: settings.map(|(blocks, len)| best_throughput(data, parity, blocks, len, &rebuild)),
     }
 }
 
@@ -80,7 +80,7 @@ fn fill(memory: &mut [u8]) {
     }
 }
 
-fn best(
+fn best_throughput(
     data: usize,
     parity: usize,
     blocks: usize,
@@ -110,9 +110,9 @@ fn best(
                 work(black_box(block));
                 done += 1;
             }
-            let spent = start.elapsed();
-            if spent >= ROUND {
-                return (done * len) as f64 / spent.as_secs_f64() / f64::from(1u32 << 30);
+            let elapsed = start.elapsed();
+            if elapsed >= ROUND_DURATION {
+                return (done * len) as f64 / elapsed.as_secs_f64() / f64::from(1u32 << 30);
             }
         }
     });

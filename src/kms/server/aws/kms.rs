@@ -1,17 +1,17 @@
 //! AWS KMS (<https://docs.aws.amazon.com/kms/latest/APIReference/>): master keys never leave the server.
 
 use async_trait::async_trait;
-use seal::OuterKey;
+use crypto::KeyEncryptionKey;
 use serde_json::{Value, json};
 
 use super::{Aws, AwsConfig, exception};
 use crate::Error;
 use crate::server::message::{Response, base64, last_segment};
-use crate::server::name::is_plain;
-use crate::server::session::Session;
+use crate::server::name::is_url_safe;
+use crate::server::session::TokenCache;
 use crate::server::transport::Transport;
 use crate::server::wrap::sha256;
-use crate::server::{Api, Generated, Name};
+use crate::server::{GeneratedKey, KeyName, VendorApi};
 
 pub(in crate::server) struct AwsKms(Aws);
 
@@ -20,13 +20,13 @@ impl AwsKms {
         Self(Aws {
             transport,
             config,
-            session: Session::new(),
+            session: TokenCache::new(),
             service: "kms",
             target: "TrentService",
         })
     }
 
-    async fn arn(&self, name: Name<'_>) -> Result<String, Error> {
+    async fn arn(&self, name: KeyName<'_>) -> Result<String, Error> {
         let body = json!({ "KeyId": key_id(name.as_str()) });
         let response = self.0.call("DescribeKey", name, body).await?;
         response.text("/KeyMetadata/Arn").map(str::to_owned)
@@ -34,15 +34,15 @@ impl AwsKms {
 }
 
 #[async_trait]
-impl Api for AwsKms {
+impl VendorApi for AwsKms {
     /// Names travel in bodies here, not in URLs.
-    fn allows(&self, character: char) -> bool {
-        is_plain(character) || matches!(character, ':' | '/')
+    fn is_name_char(&self, character: char) -> bool {
+        is_url_safe(character) || matches!(character, ':' | '/')
     }
 
     /// An alias without all before it; for a key's id or ARN its first alias, or else the id. So it is, too, for a key whose
     /// aliases this account may not list.
-    async fn proper_name(&self, name: Name<'_>) -> Result<String, Error> {
+    async fn canonical_name(&self, name: KeyName<'_>) -> Result<String, Error> {
         let id = key_id(name.as_str());
         if let Some((_, alias)) = id.split_once("alias/") {
             return Ok(alias.to_owned());
@@ -52,19 +52,19 @@ impl Api for AwsKms {
         let page = self.0.exchange("ListAliases", body).await?;
         let page = match exception(&page) {
             "AccessDenied" | "NotFound" | "InvalidArn" => page,
-            _ => page.ok()?,
+            _ => page.check_status()?,
         };
         Ok(aliases(&page).min().unwrap_or(last_segment(&id)).to_owned())
     }
 
-    async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error> {
+    async fn generate(&self, name: KeyName<'_>, context: &[u8]) -> Result<GeneratedKey, Error> {
         let body = json!({
             "KeyId": key_id(name.as_str()),
             "KeySpec": "AES_256",
             "EncryptionContext": encryption_context(name, context),
         });
         let response = self.0.call("GenerateDataKey", name, body).await?;
-        Ok(Generated {
+        Ok(GeneratedKey {
             key: response.key("/Plaintext")?.to_outer(),
             wrapped: response.bytes("/CiphertextBlob")?,
         })
@@ -73,10 +73,10 @@ impl Api for AwsKms {
     /// The ciphertext names its key, and still does when the alias has moved on to another.
     async fn decrypt(
         &self,
-        name: Name<'_>,
+        name: KeyName<'_>,
         wrapped: &[u8],
         context: &[u8],
-    ) -> Result<OuterKey, Error> {
+    ) -> Result<KeyEncryptionKey, Error> {
         let body = json!({
             "CiphertextBlob": base64(wrapped),
             "EncryptionContext": encryption_context(name, context),
@@ -85,28 +85,28 @@ impl Api for AwsKms {
         Ok(response.key("/Plaintext")?.to_outer())
     }
 
-    async fn create(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn create(&self, name: KeyName<'_>) -> Result<(), Error> {
         let alias = key_id(name.as_str());
         match self.arn(name).await {
             Err(Error::NoSuchKey(_)) if alias.starts_with("alias/") => {}
-            found => return found.and(Err(name.taken())),
+            found => return found.and(Err(name.already_exists())),
         }
         let body = json!({ "Description": format!("Sarsen master key {name}") });
         let created = self.0.call("CreateKey", name, body).await?;
         let id = created.text("/KeyMetadata/KeyId")?;
         let body = json!({ "AliasName": alias, "TargetKeyId": id });
-        let named = self.0.call("CreateAlias", name, body).await.map(drop);
+        let aliased = self.0.call("CreateAlias", name, body).await.map(drop);
         // Only a refusal proves that nobody uses the new key. If it stays, it costs money and nothing else.
-        if let Err(Error::KeyExists(_) | Error::Denied(_)) = named {
+        if let Err(Error::KeyExists(_) | Error::Denied(_)) = aliased {
             let _ = self
                 .0
                 .send("ScheduleKeyDeletion", json!({ "KeyId": id }))
                 .await;
         }
-        named
+        aliased
     }
 
-    async fn rotate(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn rotate(&self, name: KeyName<'_>) -> Result<(), Error> {
         let body = json!({ "KeyId": self.arn(name).await? });
         self.0.call("RotateKeyOnDemand", name, body).await.map(drop)
     }
@@ -114,10 +114,10 @@ impl Api for AwsKms {
     async fn list(&self) -> Result<Vec<String>, Error> {
         let (mut names, mut body) = (Vec::new(), json!({ "Limit": 100 }));
         loop {
-            let page = self.0.send("ListAliases", body).await?.ok()?;
-            let ours = aliases(&page).filter(|name| !name.starts_with("aws/"));
-            names.extend(ours.map(str::to_owned));
-            match page.optional("/NextMarker") {
+            let page = self.0.send("ListAliases", body).await?.check_status()?;
+            let customer_aliases = aliases(&page).filter(|name| !name.starts_with("aws/"));
+            names.extend(customer_aliases.map(str::to_owned));
+            match page.optional_text("/NextMarker") {
                 Some(marker) => body = json!({ "Limit": 100, "Marker": marker }),
                 None => return Ok(names),
             }
@@ -127,7 +127,7 @@ impl Api for AwsKms {
 
 /// The names on a page of aliases.
 fn aliases(page: &Response) -> impl Iterator<Item = &str> {
-    let aliases = page.each("/Aliases", "/AliasName");
+    let aliases = page.list_field("/Aliases", "/AliasName");
     aliases.filter_map(|alias| alias.strip_prefix("alias/"))
 }
 
@@ -148,7 +148,7 @@ fn key_id(name: &str) -> String {
 }
 
 /// CloudTrail logs this in the clear, and its size is limited: hence a hash.
-fn encryption_context(name: Name<'_>, context: &[u8]) -> Value {
+fn encryption_context(name: KeyName<'_>, context: &[u8]) -> Value {
     json!({ "sarsen:key": name.as_str(), "sarsen:context": base64(sha256(context)) })
 }
 

@@ -6,13 +6,13 @@ use auth::{AccessKey, SecretKey};
 
 use crate::Error;
 use crate::server::message::{Request, Response, malformed};
-use crate::server::session::{Credential, LIFE_MAX};
+use crate::server::session::{Credential, TOKEN_TTL_MAX};
 use crate::server::transport::Transport;
 
 /// Metadata services replace credentials at least this long before they expire.
-const METADATA_LIFE: Duration = Duration::from_secs(300);
+const METADATA_TTL: Duration = Duration::from_secs(300);
 /// How long STS lets a session last by default.
-const ROLE_LIFE: Duration = Duration::from_secs(3600);
+const ROLE_SESSION_TTL: Duration = Duration::from_secs(3600);
 
 /// What signs requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl AwsLogin {
         transport: &Transport,
     ) -> Result<(AwsCredentials, Duration), Error> {
         let response = match self {
-            Self::Static(credentials) => return Ok((credentials.clone(), LIFE_MAX)),
+            Self::Static(credentials) => return Ok((credentials.clone(), TOKEN_TTL_MAX)),
             Self::WebIdentity { url, role, token } => {
                 let request = Request::post("/").form(&[
                     ("Action", "AssumeRoleWithWebIdentity"),
@@ -68,8 +68,8 @@ impl AwsLogin {
                 let response = transport.log_in(url, request).await?;
                 let fields = ["AccessKeyId", "SecretAccessKey", "SessionToken"];
                 return Ok((
-                    temporary(fields.map(|name| response.element(name)))?,
-                    ROLE_LIFE,
+                    temporary_credentials(fields.map(|name| response.xml_element(name)))?,
+                    ROLE_SESSION_TTL,
                 ));
             }
             Self::Container { url, token } => {
@@ -83,8 +83,8 @@ impl AwsLogin {
         };
         let fields = ["/AccessKeyId", "/SecretAccessKey", "/Token"];
         Ok((
-            temporary(fields.map(|field| response.text(field)))?,
-            METADATA_LIFE,
+            temporary_credentials(fields.map(|field| response.text(field)))?,
+            METADATA_TTL,
         ))
     }
 }
@@ -94,15 +94,19 @@ async fn instance_role(transport: &Transport, url: &str) -> Result<Response, Err
         .header("content-length", "0")
         .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
     let token = transport.log_in(url, request).await?;
-    let ask = |role: &str| {
+    let role_request = |role: &str| {
         Request::get(format!("/latest/meta-data/iam/security-credentials/{role}"))
             .header("x-aws-ec2-metadata-token", token.body())
     };
-    let role = transport.log_in(url, ask("")).await?;
-    transport.log_in(url, ask(role.body().trim())).await
+    let role = transport.log_in(url, role_request("")).await?;
+    transport
+        .log_in(url, role_request(role.body().trim()))
+        .await
 }
 
-fn temporary([id, secret, token]: [Result<&str, Error>; 3]) -> Result<AwsCredentials, Error> {
+fn temporary_credentials(
+    [id, secret, token]: [Result<&str, Error>; 3],
+) -> Result<AwsCredentials, Error> {
     Ok(AwsCredentials {
         access_key: AccessKey::parse(id?).ok_or_else(|| malformed("AccessKeyId"))?,
         secret_key: SecretKey::new(secret?),

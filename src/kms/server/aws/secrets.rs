@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::{Aws, AwsConfig};
 use crate::Error;
-use crate::server::Name;
+use crate::server::KeyName;
 use crate::server::message::Response;
 use crate::server::secret_store::{History, SecretStore, Version};
-use crate::server::session::Session;
+use crate::server::session::TokenCache;
 use crate::server::transport::Transport;
 use crate::server::wrap::Key;
 
@@ -23,31 +23,31 @@ impl SecretsManager {
         let aws = Aws {
             transport,
             config,
-            session: Session::new(),
+            session: TokenCache::new(),
             service: "secretsmanager",
             target: "secretsmanager",
         };
         Self { aws, prefix }
     }
 
-    async fn fetch(&self, name: Name<'_>) -> Result<Response, Error> {
+    async fn fetch(&self, name: KeyName<'_>) -> Result<Response, Error> {
         let body = json!({ "SecretId": self.secret_id(name) });
         self.aws.call("GetSecretValue", name, body).await
     }
 
-    fn secret_id(&self, name: Name<'_>) -> String {
+    fn secret_id(&self, name: KeyName<'_>) -> String {
         format!("{}{name}", self.prefix)
     }
 }
 
 #[async_trait]
 impl SecretStore for SecretsManager {
-    async fn read(&self, name: Name<'_>, id: Option<&str>) -> Result<Version, Error> {
+    async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let secret = self.fetch(name).await?;
         History::parse(secret.text("/SecretString")?)?.version(id)
     }
 
-    async fn insert(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let body = json!({
             "Name": self.secret_id(name),
             "SecretString": key.to_base64().as_str(),
@@ -56,26 +56,34 @@ impl SecretStore for SecretsManager {
         self.aws.call("CreateSecret", name, body).await.map(drop)
     }
 
-    async fn append(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let secret = self.fetch(name).await?;
         let history = History::parse(secret.text("/SecretString")?)?;
         let body = json!({
             "SecretId": self.secret_id(name),
-            "SecretString": history.with(key).as_str(),
+            "SecretString": history.with_version(key).as_str(),
             "ClientRequestToken": request_token(history.newest() + 1),
         });
-        self.aws.send("PutSecretValue", body).await?.ok().map(drop)
+        self.aws
+            .send("PutSecretValue", body)
+            .await?
+            .check_status()
+            .map(drop)
     }
 
     async fn names(&self) -> Result<Vec<String>, Error> {
         let filters = json!([{ "Key": "name", "Values": [self.prefix] }]);
         let (mut names, mut body) = (Vec::new(), json!({ "Filters": filters, "MaxResults": 100 }));
         loop {
-            let page = self.aws.send("ListSecrets", body.clone()).await?.ok()?;
-            let secrets = page.each("/SecretList", "/Name");
-            let ours = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
-            names.extend(ours.map(str::to_owned));
-            match page.optional("/NextToken") {
+            let page = self
+                .aws
+                .send("ListSecrets", body.clone())
+                .await?
+                .check_status()?;
+            let secrets = page.list_field("/SecretList", "/Name");
+            let key_names = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
+            names.extend(key_names.map(str::to_owned));
+            match page.optional_text("/NextToken") {
                 Some(token) => body["NextToken"] = token.into(),
                 None => return Ok(names),
             }

@@ -4,15 +4,15 @@
 use async_trait::async_trait;
 use serde_json::json;
 
-use super::{Vault, VaultConfig, is_absent};
+use super::{Vault, VaultConfig, is_not_found};
 use crate::Error;
-use crate::server::Name;
+use crate::server::KeyName;
 use crate::server::message::{Request, Response};
 use crate::server::secret_store::{History, SecretStore, Version};
 use crate::server::transport::Transport;
 use crate::server::wrap::Key;
 
-const KEYS: &str = "/data/data/keys";
+const KEYS_FIELD: &str = "/data/data/keys";
 
 pub(in crate::server) struct Kv {
     vault: Vault,
@@ -30,47 +30,47 @@ impl Kv {
     }
 
     /// The secret and its revision. Version 1 of the engine, which would overwrite keys, has none and fails here.
-    async fn fetch(&self, name: Name<'_>) -> Result<(Response, u64), Error> {
+    async fn fetch(&self, name: KeyName<'_>) -> Result<(Response, u64), Error> {
         let response = self.vault.send(Request::get(self.path(name))).await?;
-        if is_absent(&response) {
-            return Err(name.missing());
+        if is_not_found(&response) {
+            return Err(name.not_found());
         }
-        let secret = response.ok()?;
+        let secret = response.check_status()?;
         let revision = secret.number("/data/metadata/version")?;
         Ok((secret, revision))
     }
 
-    async fn replace(&self, name: Name<'_>, revision: u64, keys: &str) -> Result<(), Error> {
+    async fn replace(&self, name: KeyName<'_>, revision: u64, keys: &str) -> Result<(), Error> {
         let body = json!({ "options": { "cas": revision }, "data": { "keys": keys } });
         let response = self
             .vault
             .send(Request::post(self.path(name)).json(body))
             .await?;
         if revision == 0 && response.message().contains("check-and-set") {
-            return Err(name.taken());
+            return Err(name.already_exists());
         }
-        response.ok()?.number("/data/version").map(drop)
+        response.check_status()?.number("/data/version").map(drop)
     }
 
-    fn path(&self, name: Name<'_>) -> String {
+    fn path(&self, name: KeyName<'_>) -> String {
         format!("data/{}/{name}", self.folder)
     }
 }
 
 #[async_trait]
 impl SecretStore for Kv {
-    async fn read(&self, name: Name<'_>, id: Option<&str>) -> Result<Version, Error> {
+    async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let (secret, _) = self.fetch(name).await?;
-        History::parse(secret.text(KEYS)?)?.version(id)
+        History::parse(secret.text(KEYS_FIELD)?)?.version(id)
     }
 
-    async fn insert(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         self.replace(name, 0, &key.to_base64()).await
     }
 
-    async fn append(&self, name: Name<'_>, key: &Key) -> Result<(), Error> {
+    async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let (secret, revision) = self.fetch(name).await?;
-        let keys = History::parse(secret.text(KEYS)?)?.with(key);
+        let keys = History::parse(secret.text(KEYS_FIELD)?)?.with_version(key);
         self.replace(name, revision, &keys).await
     }
 

@@ -4,16 +4,16 @@
 //! derived one; so the data key wraps ours on this node, which binds the context under any master key.
 
 use async_trait::async_trait;
-use seal::OuterKey;
+use crypto::KeyEncryptionKey;
 use serde_json::{Value, json};
 
-use super::{Vault, VaultConfig, is_absent};
+use super::{Vault, VaultConfig, is_not_found};
 use crate::Error;
 use crate::server::message::{Request, Response, base64};
-use crate::server::name::is_plain;
+use crate::server::name::is_url_safe;
 use crate::server::transport::Transport;
 use crate::server::wrap::{Wrapped, sha256};
-use crate::server::{Api, Generated, Name};
+use crate::server::{GeneratedKey, KeyName, VendorApi};
 
 pub(in crate::server) struct Transit(Vault);
 
@@ -22,26 +22,28 @@ impl Transit {
         Self(Vault::new(transport, config))
     }
 
-    async fn post(&self, name: Name<'_>, path: String, body: Value) -> Result<Response, Error> {
+    async fn post(&self, name: KeyName<'_>, path: String, body: Value) -> Result<Response, Error> {
         let response = self.0.send(Request::post(path).json(body)).await?;
-        let says = |words| response.message().contains(words);
+        let has = |text| response.message().contains(text);
         match response.status {
-            400 | 500 if says("key not found") || says("soft-deleted") || says("too old") => {
-                Err(name.missing())
+            400 | 500 if has("key not found") || has("soft-deleted") || has("too old") => {
+                Err(name.not_found())
             }
-            400 if says("authentication failed") || says("invalid ciphertext") => Err(name.wrong()),
-            _ => response.ok(),
+            400 if has("authentication failed") || has("invalid ciphertext") => {
+                Err(name.wrong_key())
+            }
+            _ => response.check_status(),
         }
     }
 }
 
 #[async_trait]
-impl Api for Transit {
-    fn allows(&self, character: char) -> bool {
-        is_plain(character) || character == '.'
+impl VendorApi for Transit {
+    fn is_name_char(&self, character: char) -> bool {
+        is_url_safe(character) || character == '.'
     }
 
-    async fn generate(&self, name: Name<'_>, context: &[u8]) -> Result<Generated, Error> {
+    async fn generate(&self, name: KeyName<'_>, context: &[u8]) -> Result<GeneratedKey, Error> {
         let body = json!({ "bits": 256, "context": base64(sha256(context)) });
         let response = self
             .post(name, format!("datakey/plaintext/{name}"), body)
@@ -52,29 +54,31 @@ impl Api for Transit {
 
     async fn decrypt(
         &self,
-        name: Name<'_>,
+        name: KeyName<'_>,
         wrapped: &[u8],
         context: &[u8],
-    ) -> Result<OuterKey, Error> {
-        let wrapped = Wrapped::parse(wrapped).ok_or_else(|| name.wrong())?;
+    ) -> Result<KeyEncryptionKey, Error> {
+        let wrapped = Wrapped::parse(wrapped).ok_or_else(|| name.wrong_key())?;
         let body = json!({ "ciphertext": wrapped.reference, "context": base64(sha256(context)) });
         let response = self.post(name, format!("decrypt/{name}"), body).await?;
         let key = response.key("/data/plaintext")?;
-        wrapped.open(&key, context).ok_or_else(|| name.wrong())
+        wrapped
+            .decrypt(&key, context)
+            .ok_or_else(|| name.wrong_key())
     }
 
     /// The engine leaves a key alone that exists, so a race does no harm.
-    async fn create(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn create(&self, name: KeyName<'_>) -> Result<(), Error> {
         let path = format!("keys/{name}");
         let found = self.0.send(Request::get(&path)).await?;
-        if !is_absent(&found) {
-            return found.ok().and(Err(name.taken()));
+        if !is_not_found(&found) {
+            return found.check_status().and(Err(name.already_exists()));
         }
         let body = json!({ "type": "aes256-gcm96" });
         self.post(name, path, body).await.map(drop)
     }
 
-    async fn rotate(&self, name: Name<'_>) -> Result<(), Error> {
+    async fn rotate(&self, name: KeyName<'_>) -> Result<(), Error> {
         let path = format!("keys/{name}/rotate");
         self.post(name, path, json!({})).await.map(drop)
     }

@@ -2,118 +2,126 @@
 //! break one of them.
 
 use crate::config::{Config, Mutant};
-use crate::row::{Row, Rows, present, rows};
-use crate::state::{Drive, Kind, Message};
+use crate::record::{Record, Records, pack_records, present};
+use crate::state::{Drive, Message, MessageKind};
 
 /// Whether the drive took it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Taken {
-    Yes,
-    Refused,
+pub(crate) enum DriveResult {
+    Accepted,
+    Rejected,
 }
 
 impl Drive {
     /// Rule 2. Refuses a lower fence, stores a higher one.
-    pub(crate) fn raise(&mut self, fence: u8, config: &Config) -> Taken {
+    pub(crate) fn raise_fence(&mut self, fence: u8, config: &Config) -> DriveResult {
         if self.fence > fence && !config.has(Mutant::NoFence) {
-            return Taken::Refused;
+            return DriveResult::Rejected;
         }
-        if !config.has(Mutant::FenceForgotten) {
+        if !config.has(Mutant::FenceNotStored) {
             self.fence = self.fence.max(fence);
         }
-        Taken::Yes
+        DriveResult::Accepted
     }
 
-    pub(crate) fn receive(&mut self, message: &Message, config: &Config) -> Taken {
-        let fenced = matches!(message.kind, Kind::Commit | Kind::Discard);
-        if fenced && self.raise(message.fence, config) == Taken::Refused {
-            return Taken::Refused;
+    pub(crate) fn receive(&mut self, message: &Message, config: &Config) -> DriveResult {
+        let fenced = matches!(message.kind, MessageKind::Commit | MessageKind::Discard);
+        if fenced && self.raise_fence(message.fence, config) == DriveResult::Rejected {
+            return DriveResult::Rejected;
         }
-        let row = message.row;
+        let record = message.record;
         match message.kind {
-            Kind::Commit => return self.commit(row, config),
-            Kind::Settle => self.settle(|held| held.same(row), config),
-            Kind::Through => {
-                let covered =
-                    |held: Row| held.epoch() == row.epoch() && held.order() <= row.order();
-                self.settle(covered, config);
+            MessageKind::Commit => return self.commit(record, config),
+            MessageKind::Mark => self.mark_committed(|stored| stored.same_as(record), config),
+            MessageKind::Watermark => {
+                let covered = |stored: Record| {
+                    stored.epoch() == record.epoch() && stored.seq() <= record.seq()
+                };
+                self.mark_committed(covered, config);
             }
-            Kind::Floor => {
-                self.floor = self.floor.max(row.epoch());
-                self.settle(|held| held.epoch() < row.epoch(), config);
+            MessageKind::Floor => {
+                self.floor = self.floor.max(record.epoch());
+                self.mark_committed(|stored| stored.epoch() < record.epoch(), config);
             }
-            Kind::Discard => {
-                let goes =
-                    |held: Row| held.same(row) || message.also.iter().any(|it| held.same(*it));
-                self.keep(|held| !goes(held));
+            MessageKind::Discard => {
+                let is_discarded = |stored: Record| {
+                    stored.same_as(record)
+                        || message.extra_records.iter().any(|it| stored.same_as(*it))
+                };
+                self.retain(|stored| !is_discarded(stored));
             }
         }
-        Taken::Yes
+        DriveResult::Accepted
     }
 
     /// Whether a row finds a place: the model holds few. What does not is late.
-    pub(crate) fn has_room(&self, row: Row) -> bool {
-        present(&self.rows).count() < self.rows.len()
-            || present(&self.rows).any(|held| held.same(row))
+    pub(crate) fn has_capacity(&self, record: Record) -> bool {
+        present(&self.records).count() < self.records.len()
+            || present(&self.records).any(|stored| stored.same_as(record))
     }
 
     /// Adds a row; keeps older ones (rule 6). The same order with other data is refused.
-    pub(crate) fn commit(&mut self, row: Row, config: &Config) -> Taken {
-        if let Some(held) = present(&self.rows).find(|held| held.order() == row.order()) {
-            return if held.same(row) {
-                Taken::Yes
+    pub(crate) fn commit(&mut self, record: Record, config: &Config) -> DriveResult {
+        if let Some(stored) = present(&self.records).find(|stored| stored.seq() == record.seq()) {
+            return if stored.same_as(record) {
+                DriveResult::Accepted
             } else {
-                Taken::Refused
+                DriveResult::Rejected
             };
         }
-        let replaced = |held: Row| held.settled() && held.order() > row.order();
-        if !config.versioned && present(&self.rows).any(replaced) {
-            return Taken::Yes;
+        let supersedes = |stored: Record| stored.is_marked() && stored.seq() > record.seq();
+        if !config.versioned && present(&self.records).any(supersedes) {
+            return DriveResult::Accepted;
         }
         if config.has(Mutant::DropOlder) {
-            self.keep(|held| held.order() > row.order());
+            self.retain(|stored| stored.seq() > record.seq());
         }
-        let with = present(&self.rows)
-            .chain([row.with_settled(row.epoch() < self.floor)])
+        let updated = present(&self.records)
+            .chain([record.with_mark(record.epoch() < self.floor)])
             .collect();
-        self.rows = rows(with);
-        Taken::Yes
+        self.records = pack_records(updated);
+        DriveResult::Accepted
     }
 
     /// Marks rows as settled, and drops what the newest of them replaces.
-    fn settle(&mut self, covered: impl Fn(Row) -> bool, config: &Config) {
-        for row in &mut self.rows {
-            if row.is_some() && covered(*row) {
-                *row = row.with_settled(true);
+    fn mark_committed(&mut self, covered: impl Fn(Record) -> bool, config: &Config) {
+        for record in &mut self.records {
+            if record.is_some() && covered(*record) {
+                *record = record.with_mark(true);
             }
         }
-        let newest = present(&self.rows)
-            .filter(|row| row.settled())
-            .map(Row::order)
+        let newest = present(&self.records)
+            .filter(|record| record.is_marked())
+            .map(Record::seq)
             .max();
         if let (Some(newest), false) = (newest, config.versioned) {
-            self.keep(|held| held.order() >= newest);
+            self.retain(|stored| stored.seq() >= newest);
         }
     }
 
-    pub(crate) fn keep(&mut self, keep: impl Fn(Row) -> bool) {
-        self.rows = rows(present(&self.rows).filter(|row| keep(*row)).collect());
+    pub(crate) fn retain(&mut self, keep: impl Fn(Record) -> bool) {
+        self.records = pack_records(
+            present(&self.records)
+                .filter(|record| keep(*record))
+                .collect(),
+        );
     }
 
     /// What it answers when asked for what is current: down to the first version whose newest row
     /// is settled and alive.
-    pub(crate) fn current(&self, alive: impl Fn(Row) -> bool) -> Rows {
-        let (mut answer, mut last): (Vec<Row>, Option<Row>) = (Vec::new(), None);
-        for row in present(&self.rows) {
-            if let Some(newest) = last.filter(|newest| newest.born() != row.born()) {
-                if newest.settled() && alive(newest) {
+    pub(crate) fn current(&self, is_live: impl Fn(Record) -> bool) -> Records {
+        let (mut response, mut last): (Vec<Record>, Option<Record>) = (Vec::new(), None);
+        for record in present(&self.records) {
+            if let Some(newest) = last.filter(|newest| newest.created_seq() != record.created_seq())
+            {
+                if newest.is_marked() && is_live(newest) {
                     break;
                 }
                 last = None;
             }
-            last = last.or(Some(row));
-            answer.push(row);
+            last = last.or(Some(record));
+            response.push(record);
         }
-        rows(answer)
+        pack_records(response)
     }
 }

@@ -11,38 +11,38 @@
 //! told is linearizable and that what they were told is durable is there. With a rule left out it
 //! must find the way to lose (`ways`). `SARSEN_MODEL_STATES` raises the bound of the sound runs.
 
+mod cluster;
 mod config;
+mod counterexamples;
 mod drive;
-mod holder;
-mod ledger;
-mod linear;
+mod leaseholder;
+mod linearizability;
 mod model;
 mod node_loss;
 mod reader;
-mod row;
+mod record;
 mod search;
 mod sizes;
 mod state;
-mod ways;
 
 use std::time::Instant;
 
-use config::Operation::{Delete, Get, Put, PutIfAbsent, Versions};
+use config::Operation::{Delete, Get, ListVersions, Put, PutIfAbsent};
 use config::{Config, Mutant};
 use model::Model;
-use search::{Outcome, Report, explore, wander};
+use search::{Outcome, Report, explore, random_walks};
 
 /// Three drives, k = 1, W = 2, R = 2.
-pub(crate) const THREE: Config = Config::PLAIN;
+pub(crate) const THREE_DRIVES: Config = Config::BASE;
 /// Four drives, k = 2, W = 3, R = 2.
-pub(crate) const FOUR: Config = Config {
+pub(crate) const FOUR_DRIVES: Config = Config {
     data: 2,
     parity: 2,
-    ..THREE
+    ..THREE_DRIVES
 };
 
 /// States visited by each sound run that is not exhausted.
-const STATES: usize = 250_000;
+const DEFAULT_STATE_LIMIT: usize = 250_000;
 /// More than any run has that is to be exhausted, or to find what is wrong.
 const STATES_MAX: usize = 4_000_000;
 
@@ -50,11 +50,11 @@ const STATES_MAX: usize = 4_000_000;
     clippy::print_stdout,
     reason = "the states visited are part of the result"
 )]
-pub(crate) fn report(config: &Config, how: &str, report: &Report, start: Instant) {
+pub(crate) fn print_report(config: &Config, method: &str, report: &Report, start: Instant) {
     let outcome = match &report.outcome {
         Outcome::Exhausted => "exhausted".to_owned(),
         Outcome::Bounded => "nothing wrong".to_owned(),
-        Outcome::Wrong(wrong, steps) => format!("{wrong:?} after {} steps", steps.len()),
+        Outcome::Violated(violation, steps) => format!("{violation:?} after {} steps", steps.len()),
     };
     let Config {
         data,
@@ -69,196 +69,196 @@ pub(crate) fn report(config: &Config, how: &str, report: &Report, start: Instant
         .map(|mutant| format!(" without {mutant:?}"))
         .unwrap_or_default();
     println!(
-        "{data}+{parity} {programs:?}, {epochs} epochs, {wipes} replaced{mutant}: {} states {how}, {outcome}, {:.1} s",
+        "{data}+{parity} {programs:?}, {epochs} epochs, {wipes} replaced{mutant}: {} states {method}, {outcome}, {:.1} s",
         report.states,
         start.elapsed().as_secs_f64()
     );
 }
 
-fn right(config: &Config, report: &Report) {
-    if let Outcome::Wrong(wrong, steps) = &report.outcome {
-        panic!("{config:?}: {wrong:?}\n{steps:#?}");
+fn assert_no_violation(config: &Config, report: &Report) {
+    if let Outcome::Violated(violation, steps) = &report.outcome {
+        panic!("{config:?}: {violation:?}\n{steps:#?}");
     }
 }
 
 /// Sees every state.
-fn exhausted(config: Config) {
+fn check_exhaustive(config: Config) {
     let start = Instant::now();
-    let found = explore(&Model::new(config), STATES_MAX);
-    report(&config, "searched", &found, start);
-    right(&config, &found);
+    let result = explore(&Model::new(config), STATES_MAX);
+    print_report(&config, "searched", &result, start);
+    assert_no_violation(&config, &result);
     assert!(
-        matches!(found.outcome, Outcome::Exhausted),
+        matches!(result.outcome, Outcome::Exhausted),
         "{config:?} has grown"
     );
 }
 
 /// Sees the nearer states, and goes many random ways to deeper ones.
-fn bounded(config: Config) {
+fn check_bounded(config: Config) {
     let limit = std::env::var("SARSEN_MODEL_STATES")
         .ok()
         .and_then(|text| text.parse().ok());
-    let limit: usize = limit.unwrap_or(STATES);
+    let limit: usize = limit.unwrap_or(DEFAULT_STATE_LIMIT);
     let (start, model) = (Instant::now(), Model::new(config));
-    let found = explore(&model, limit);
-    report(&config, "searched", &found, start);
-    right(&config, &found);
-    if matches!(found.outcome, Outcome::Bounded) {
+    let result = explore(&model, limit);
+    print_report(&config, "searched", &result, start);
+    assert_no_violation(&config, &result);
+    if matches!(result.outcome, Outcome::Bounded) {
         let start = Instant::now();
-        let found = wander(&model, limit / 20);
-        report(&config, "walked", &found, start);
-        right(&config, &found);
+        let result = random_walks(&model, limit / 20);
+        print_report(&config, "walked", &result, start);
+        assert_no_violation(&config, &result);
     }
 }
 
 /// Finds what is lost without a rule.
-pub(crate) fn caught(mutant: Mutant, config: Config) {
+pub(crate) fn assert_detected(mutant: Mutant, config: Config) {
     let config = Config {
         mutant: Some(mutant),
         ..config
     };
-    goes_wrong(config, "searched");
+    assert_violation(config, "searched");
 }
 
 /// A search must find a way to lose; `how` is for its report.
-pub(crate) fn goes_wrong(config: Config, how: &str) {
+pub(crate) fn assert_violation(config: Config, method: &str) {
     let start = Instant::now();
-    let found = explore(&Model::new(config), STATES_MAX);
-    report(&config, how, &found, start);
+    let result = explore(&Model::new(config), STATES_MAX);
+    print_report(&config, method, &result, start);
     assert!(
-        matches!(found.outcome, Outcome::Wrong(..)),
-        "{:?} was not caught, {how}",
+        matches!(result.outcome, Outcome::Violated(..)),
+        "{:?} was not caught, {method}",
         config.mutant
     );
 }
 
 #[test]
 fn two_writers_three_drives() {
-    exhausted(Config {
+    check_exhaustive(Config {
         epochs: 3,
         programs: &[&[Put], &[PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    exhausted(Config {
+    check_exhaustive(Config {
         programs: &[&[Put], &[Get, PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
-fn the_shortcut_of_rule_3() {
-    exhausted(Config {
-        blind: true,
+fn blind_puts() {
+    check_exhaustive(Config {
+        blind_puts: true,
         programs: &[&[Put], &[Get, PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
-fn void_and_replaced_rows_discarded() {
-    exhausted(Config {
+fn discarding_void_and_superseded_records() {
+    check_exhaustive(Config {
         heal: true,
         programs: &[&[Put], &[Get, PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
 fn two_writers_four_drives() {
-    exhausted(Config {
+    check_exhaustive(Config {
         programs: &[&[Put], &[PutIfAbsent]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
-    exhausted(Config {
+    check_exhaustive(Config {
         programs: &[&[Put], &[Get]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
 }
 
 #[test]
 fn histories_of_two_writers() {
-    bounded(Config {
+    check_bounded(Config {
         versioned: true,
-        programs: &[&[Put], &[Put], &[Versions]],
-        ..THREE
+        programs: &[&[Put], &[Put], &[ListVersions]],
+        ..THREE_DRIVES
     });
 }
 
 #[test]
 fn overwrite_four_drives_one_replaced() {
-    exhausted(Config {
+    check_exhaustive(Config {
         epochs: 1,
         wipes: 1,
-        done: 1,
+        initial_ops: 1,
         programs: &[&[Put, Put], &[Get]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
 }
 
 #[test]
-fn settles() {
-    bounded(Config {
-        settle: true,
+fn commit_marks() {
+    check_bounded(Config {
+        commit_marks: true,
         programs: &[&[Put], &[Get, PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         programs: &[&[Put, Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
-fn settles_with_the_shortcut() {
-    bounded(Config {
-        blind: true,
-        settle: true,
+fn commit_marks_with_blind_puts() {
+    check_bounded(Config {
+        blind_puts: true,
+        commit_marks: true,
         programs: &[&[Put], &[Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
-fn discards_with_settles() {
-    bounded(Config {
+fn discards_with_commit_marks() {
+    check_bounded(Config {
         heal: true,
         programs: &[&[Put, Get, Get]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         programs: &[&[Put, Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
 fn deletes_and_collection() {
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         programs: &[&[Put, Delete], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         programs: &[&[Put, Delete, Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         epochs: 3,
         programs: &[&[Put, Delete, PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
@@ -266,30 +266,33 @@ fn deletes_and_collection() {
 #[test]
 fn one_delete_and_its_collection() {
     let config = Config {
-        done: 2,
+        initial_ops: 2,
         heal: true,
         programs: &[&[Put, Delete, Get]],
-        ..THREE
+        ..THREE_DRIVES
     };
-    exhausted(Config {
-        settle: true,
+    check_exhaustive(Config {
+        commit_marks: true,
         ..config
     });
     // The delete itself may still be on its way.
-    exhausted(Config { done: 1, ..config });
+    check_exhaustive(Config {
+        initial_ops: 1,
+        ..config
+    });
 }
 
 /// A drive is admitted before, while or after the slot changes hands.
 #[test]
-fn an_admission_and_two_leases() {
+fn drive_admission_during_lease_transfer() {
     let config = Config {
         wipes: 1,
         programs: &[&[Put]],
-        ..THREE
+        ..THREE_DRIVES
     };
-    exhausted(config);
-    exhausted(Config {
-        done: 1,
+    check_exhaustive(config);
+    check_exhaustive(Config {
+        initial_ops: 1,
         programs: &[&[Put, Get]],
         ..config
     });
@@ -297,19 +300,19 @@ fn an_admission_and_two_leases() {
 
 /// A slot goes from one process to the other and back, while what each sent is still on its way.
 #[test]
-fn handed_over_back_and_forth() {
-    exhausted(Config {
+fn lease_moves_back_and_forth() {
+    check_exhaustive(Config {
         epochs: 4,
         programs: &[&[Put], &[PutIfAbsent]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         epochs: 4,
-        done: 1,
-        settle: true,
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         programs: &[&[Put, Delete, PutIfAbsent], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
@@ -317,17 +320,20 @@ fn handed_over_back_and_forth() {
 #[test]
 fn one_of_three_drives_restored_from_a_copy() {
     let config = Config {
-        done: 1,
-        settle: true,
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         wipes: 1,
         restored: true,
         programs: &[&[Put, Delete, Get]],
-        ..THREE
+        ..THREE_DRIVES
     };
-    bounded(config);
-    bounded(Config { done: 2, ..config });
-    bounded(Config {
+    check_bounded(config);
+    check_bounded(Config {
+        initial_ops: 2,
+        ..config
+    });
+    check_bounded(Config {
         programs: &[&[Put, Put], &[Get]],
         ..config
     });
@@ -335,18 +341,18 @@ fn one_of_three_drives_restored_from_a_copy() {
 
 /// Decision 0006: W is three for the first code, and two for the next one.
 #[test]
-fn commits_coded_anew() {
+fn reencoded_commits() {
     let config = Config {
         data: 2,
         parity: 1,
-        reshape: true,
+        reencode: true,
         programs: &[&[Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     };
-    bounded(config);
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(config);
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         heal: true,
         programs: &[&[Put, Put], &[Get, PutIfAbsent]],
         ..config
@@ -355,70 +361,70 @@ fn commits_coded_anew() {
 
 #[test]
 fn one_of_three_drives_replaced() {
-    bounded(Config {
-        settle: true,
+    check_bounded(Config {
+        commit_marks: true,
         wipes: 1,
         epochs: 1,
         programs: &[&[Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         wipes: 1,
         programs: &[&[Put], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
-        done: 1,
-        settle: true,
+    check_bounded(Config {
+        initial_ops: 1,
+        commit_marks: true,
         wipes: 1,
         programs: &[&[Put, Delete], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
 }
 
 #[test]
 fn one_of_four_drives_replaced() {
-    bounded(Config {
+    check_bounded(Config {
         wipes: 1,
         programs: &[&[Put], &[PutIfAbsent]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         wipes: 1,
         programs: &[&[Put, Put]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         epochs: 1,
         wipes: 1,
-        settle: true,
+        commit_marks: true,
         programs: &[&[Put, Put]],
-        ..FOUR
+        ..FOUR_DRIVES
     });
 }
 
 #[test]
-fn three_leases_and_a_condition() {
+fn three_leases_with_conditional_put() {
     let config = Config {
         epochs: 3,
         programs: &[&[Put], &[PutIfAbsent], &[Get, Get]],
-        ..THREE
+        ..THREE_DRIVES
     };
-    bounded(config);
-    bounded(Config {
-        settle: true,
-        blind: true,
+    check_bounded(config);
+    check_bounded(Config {
+        commit_marks: true,
+        blind_puts: true,
         ..config
     });
-    bounded(Config {
+    check_bounded(Config {
         data: 2,
         parity: 2,
         ..config
     });
-    bounded(Config {
+    check_bounded(Config {
         data: 2,
         parity: 2,
-        settle: true,
+        commit_marks: true,
         heal: true,
         ..config
     });
@@ -429,52 +435,52 @@ fn histories_of_three_leases() {
     let versions = Config {
         versioned: true,
         epochs: 3,
-        programs: &[&[Put], &[PutIfAbsent], &[Versions, Versions]],
-        ..THREE
+        programs: &[&[Put], &[PutIfAbsent], &[ListVersions, ListVersions]],
+        ..THREE_DRIVES
     };
-    bounded(versions);
-    bounded(Config {
-        settle: true,
+    check_bounded(versions);
+    check_bounded(Config {
+        commit_marks: true,
         heal: true,
         ..versions
     });
-    bounded(Config {
+    check_bounded(Config {
         data: 2,
         parity: 2,
-        settle: true,
+        commit_marks: true,
         ..versions
     });
     let current = Config {
         programs: &[&[Put], &[Delete], &[Get, Get]],
         ..versions
     };
-    bounded(Config {
-        settle: true,
+    check_bounded(Config {
+        commit_marks: true,
         ..current
     });
 }
 
 #[test]
 fn histories_with_markers() {
-    bounded(Config {
+    check_bounded(Config {
         versioned: true,
-        done: 1,
-        settle: true,
+        initial_ops: 1,
+        commit_marks: true,
         programs: &[&[Put, Delete], &[Get]],
-        ..THREE
+        ..THREE_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         versioned: true,
         epochs: 3,
-        programs: &[&[Put], &[Put], &[Versions, Versions]],
-        ..THREE
+        programs: &[&[Put], &[Put], &[ListVersions, ListVersions]],
+        ..THREE_DRIVES
     });
-    bounded(Config {
+    check_bounded(Config {
         versioned: true,
-        done: 1,
-        settle: true,
+        initial_ops: 1,
+        commit_marks: true,
         wipes: 1,
-        programs: &[&[Put, Put], &[Versions]],
-        ..THREE
+        programs: &[&[Put, Put], &[ListVersions]],
+        ..THREE_DRIVES
     });
 }

@@ -1,12 +1,15 @@
 //! The model: who may do what in a state. The decisions are those of the room.
 
-use quorum::{Ballot, Places, Sighting, Touch, Want, WritePolicy, first_touch};
-use types::{Geometry, Head, Kind as RowKind};
+use quorum::{
+    DriveMask, QuorumResponses, RecoveryDecision, ReplicaRecord, VersionSelector, WritePolicy,
+    decide_recovery,
+};
+use types::{Geometry, RecordHeader, RecordKind as HeaderKind};
 
 use crate::config::{Config, Mutant, Operation};
-use crate::linear::{Semantics, Told};
-use crate::row::{Row, Rows, present, rows};
-use crate::state::{Answers, Drive, Mode, Phase, Progress, State};
+use crate::linearizability::{OpResult, Semantics};
+use crate::record::{Record, Records, pack_records, present};
+use crate::state::{Drive, Mode, Phase, Progress, Responses, State};
 
 /// What happened between two states.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,21 +22,21 @@ pub(crate) enum Step {
     RebuildDone { drive: usize },
     LearnMembership { node: usize },
     Restart { node: usize },
-    Raise { node: usize, drive: usize },
-    Raised { node: usize },
-    RaiseAndRead { node: usize, drive: usize },
-    RaiseAndDecide { node: usize, drive: usize },
+    Fence { node: usize, drive: usize },
+    FencedQuorum { node: usize },
+    FencedRead { node: usize, drive: usize },
+    FencedReadAndDecide { node: usize, drive: usize },
     Renew { node: usize },
-    Reshape { node: usize },
-    Order { node: usize, op: usize },
-    Refuse { node: usize, op: usize },
+    Reencode { node: usize },
+    StartCommit { node: usize, op: usize },
+    Reject { node: usize, op: usize },
     Refresh { node: usize },
-    GiveUp { node: usize },
-    AnswerRead { node: usize, op: usize },
+    Abandon { node: usize },
+    ServeRead { node: usize, op: usize },
     Deliver { message: usize, drive: usize },
-    Ask { op: usize, drive: usize },
-    AskAndReturn { op: usize, drive: usize },
-    ReaskAndReturn { op: usize, drive: usize },
+    Read { op: usize, drive: usize },
+    ReadAndReturn { op: usize, drive: usize },
+    RereadAndReturn { op: usize, drive: usize },
 }
 
 impl Step {
@@ -41,34 +44,34 @@ impl Step {
     pub(crate) fn returns(self) -> bool {
         matches!(
             self,
-            Self::AnswerRead { .. }
-                | Self::Refuse { .. }
-                | Self::AskAndReturn { .. }
-                | Self::ReaskAndReturn { .. }
+            Self::ServeRead { .. }
+                | Self::Reject { .. }
+                | Self::ReadAndReturn { .. }
+                | Self::RereadAndReturn { .. }
         )
     }
 }
 
 /// What the first operation wrote, if it was done before.
-pub(crate) const STORED: Row = Row::stored();
+pub(crate) const INITIAL_RECORD: Record = Record::initial();
 
 /// Steps and the states they lead to.
-pub(crate) type Next = Vec<(Step, State)>;
+pub(crate) type Successors = Vec<(Step, State)>;
 
 pub(crate) struct Model {
     pub(crate) config: Config,
     pub(crate) operations: Vec<Operation>,
     /// The operation that the same client does before.
-    before: Vec<Option<usize>>,
+    previous_op: Vec<Option<usize>>,
     pub(crate) geometry: Geometry,
 }
 
 impl Model {
     pub(crate) fn new(config: Config) -> Self {
-        let (mut operations, mut before) = (Vec::new(), Vec::new());
+        let (mut operations, mut previous_op) = (Vec::new(), Vec::new());
         for program in config.programs {
-            for (at, operation) in program.iter().enumerate() {
-                before.push((at > 0).then(|| operations.len() - 1));
+            for (index, operation) in program.iter().enumerate() {
+                previous_op.push((index > 0).then(|| operations.len() - 1));
                 operations.push(*operation);
             }
         }
@@ -76,7 +79,7 @@ impl Model {
         Self {
             config,
             operations,
-            before,
+            previous_op,
             geometry,
         }
     }
@@ -85,85 +88,86 @@ impl Model {
         self.geometry.drives()
     }
 
-    pub(crate) fn all(&self) -> u8 {
+    pub(crate) fn all_drives(&self) -> u8 {
         (0..self.drives()).fold(0, |mask, drive| mask | 1 << drive)
     }
 
     /// One lease is granted to the first node, and everything is empty.
-    pub(crate) fn start(&self) -> State {
+    pub(crate) fn initial_state(&self) -> State {
         let mut state = State {
             drives: [Drive {
                 fence: 1,
                 ..Drive::default()
             }; 4],
-            rebuild: Answers::default(),
+            rebuild: Responses::default(),
             nodes: Default::default(),
             readers: Default::default(),
             messages: Vec::new(),
             ops: Default::default(),
             starts: Default::default(),
-            ledger: Default::default(),
-            linear: vec![Default::default()],
-            acked: Row::NONE,
+            cluster_state: Default::default(),
+            linearizations: vec![Default::default()],
+            acked: Record::NONE,
         };
-        state.ledger.index = 1;
-        state.ledger.grants = 1;
+        state.cluster_state.index = 1;
+        state.cluster_state.grants = 1;
         let node = &mut state.nodes[0];
         (node.grant, node.fence, node.phase) = (1, 1, Phase::Ready);
-        for op in 0..self.config.done {
-            let order = STORED.order() + u8::try_from(op).expect("programs have few operations");
-            let row = Row::new(order, 0, op).with_settled(true);
-            (node.sequence, node.versions) = (row.sequence(), rows(vec![row]));
+        for op in 0..self.config.initial_ops {
+            let seq =
+                INITIAL_RECORD.seq() + u8::try_from(op).expect("programs have few operations");
+            let record = Record::new(seq, 0, op).with_mark(true);
+            (node.sequence, node.versions) = (record.counter(), pack_records(vec![record]));
             for drive in &mut state.drives[..self.drives()] {
-                drive.rows = rows(vec![row]);
+                drive.records = pack_records(vec![record]);
             }
-            (state.ops[op], state.starts[op]) = (Progress::Answered, 1);
-            state.linear = vec![self.semantics().done(self.config.done)];
-            state.acked = row.with_settled(false);
+            (state.ops[op], state.starts[op]) = (Progress::Completed, 1);
+            state.linearizations = vec![self.semantics().initial(self.config.initial_ops)];
+            state.acked = record.with_mark(false);
         }
         state
     }
 
     /// Every state that may follow.
-    pub(crate) fn next(&self, state: &State, out: &mut Next) {
-        self.readers_act(state, out);
-        self.holders_act(state, out);
-        self.ledger_acts(state, out);
-        self.messages_arrive(state, out);
+    pub(crate) fn successors(&self, state: &State, out: &mut Successors) {
+        self.reader_steps(state, out);
+        self.leaseholder_steps(state, out);
+        self.cluster_steps(state, out);
+        self.delivery_steps(state, out);
     }
 
     /// The same state under its canonical name.
     pub(crate) fn canonical(&self, state: State) -> State {
         let config = &self.config;
-        let odd = [Mutant::EmptyVotes, Mutant::FencesFromPeers, Mutant::NoFence]
+        let breaks_fencing = [Mutant::EmptyVotes, Mutant::FencesFromPeers, Mutant::NoFence]
             .into_iter()
             .any(|mutant| config.has(mutant));
-        state.canonical(self.drives(), config.wipes == 0 && !odd)
+        state.canonical(self.drives(), config.wipes == 0 && !breaks_fencing)
     }
 
-    pub(crate) fn head(&self, row: Row) -> Head {
+    pub(crate) fn header(&self, record: Record) -> RecordHeader {
         let config = &self.config;
-        let kind = match (self.operations[row.op()], config.versioned) {
-            (Operation::Delete, true) => RowKind::Marker,
-            (Operation::Delete, false) => RowKind::Tombstone,
-            _ => RowKind::Object,
+        let kind = match (self.operations[record.op()], config.versioned) {
+            (Operation::Delete, true) => HeaderKind::DeleteMarker,
+            (Operation::Delete, false) => HeaderKind::Tombstone,
+            _ => HeaderKind::Object,
         };
         let (data, parity) = (config.data, config.parity);
         let degraded = || Geometry::new(data - 1, parity + 1).expect("a legal geometry");
-        let geometry = match row.is_anew() {
+        let geometry = match record.is_reencoded() {
             true => degraded(),
             false => self.geometry,
         };
-        let mut head = row.head(kind, config.versioned, geometry);
+        let mut header = record.to_header(kind, config.versioned, geometry);
         if config.node_drives > 0 && !config.has(Mutant::QuorumIgnoresNodes) {
             let policy = WritePolicy {
                 class: self.geometry,
-                nodes: &[Places::all(config.node_drives)],
+                nodes: &[DriveMask::all(config.node_drives)],
             };
-            let all = Places::all(self.drives());
-            head.write_set = policy.write_set(geometry, all, all);
+            let all = DriveMask::all(self.drives());
+            header.write_set = policy.write_set(geometry, all, all);
         }
-        head
+        header
     }
 
     /// Returns whether the loss of a node in this state leaves the key undecidable or unreadable.
@@ -173,104 +177,135 @@ impl Model {
         if self.config.node_drives == 0 {
             return false;
         }
-        let nodes = (1..=self.all()).map(|bits| Places::from_bits(bits.into()));
+        let nodes = (1..=self.all_drives()).map(|bits| DriveMask::from_bits(bits.into()));
         let mut nodes = nodes.filter(|node| node.len() == self.config.node_drives);
         nodes.any(|node| {
-            let mut answers = Answers::default();
-            for drive in Places::all(self.drives()).without(node).iter() {
-                self.note(&mut answers, drive, &state.drives[drive], Want::All);
+            let mut responses = Responses::default();
+            for drive in DriveMask::all(self.drives()).without(node).iter() {
+                self.add_response(
+                    &mut responses,
+                    drive,
+                    &state.drives[drive],
+                    VersionSelector::All,
+                );
             }
-            match self.touch(&answers, Want::All) {
-                Touch::Decided(history) => {
+            match self.recover(&responses, VersionSelector::All) {
+                RecoveryDecision::Decided(history) => {
                     let mut versions = history.versions.iter();
-                    let newest = history.current().map(|it| Row::of(&it.head, false).order());
-                    newest.unwrap_or(0) < state.acked.order()
-                        || versions.any(|version| version.on.len() < version.head.finish_quorum())
+                    let newest = history
+                        .current()
+                        .map(|it| Record::from_header(&it.header, false).seq());
+                    newest.unwrap_or(0) < state.acked.seq()
+                        || versions
+                            .any(|version| version.drives.len() < version.header.recommit_quorum())
                 }
-                Touch::Finish { .. } => false,
-                Touch::Wait | Touch::Widen | Touch::Conflict(_) => true,
+                RecoveryDecision::Recommit { .. } => false,
+                RecoveryDecision::Wait
+                | RecoveryDecision::ReadAllVersions
+                | RecoveryDecision::Conflict(_) => true,
             }
         })
     }
 
     /// Whether a reader of the row finds an object.
-    pub(crate) fn alive(&self, row: Row) -> bool {
-        row.is_some() && self.operations[row.op()] != Operation::Delete
+    pub(crate) fn is_live(&self, record: Record) -> bool {
+        record.is_some() && self.operations[record.op()] != Operation::Delete
     }
 
     /// What a drive answers to the question.
-    pub(crate) fn answer(&self, drive: &Drive, want: Want) -> Rows {
-        match want {
-            Want::Current => drive.current(|row| self.head(row).kind != RowKind::Tombstone),
-            _ => drive.rows,
+    pub(crate) fn read_drive(&self, drive: &Drive, selector: VersionSelector) -> Records {
+        match selector {
+            VersionSelector::Current => {
+                drive.current(|record| self.header(record).kind != HeaderKind::Tombstone)
+            }
+            _ => drive.records,
         }
     }
 
-    pub(crate) fn sightings(&self, rows: &Rows) -> Vec<Sighting> {
-        present(rows)
-            .map(|row| Sighting {
-                head: self.head(row),
-                settled: row.settled(),
+    pub(crate) fn replicas(&self, records: &Records) -> Vec<ReplicaRecord> {
+        present(records)
+            .map(|record| ReplicaRecord {
+                header: self.header(record),
+                committed: record.is_marked(),
             })
             .collect()
     }
 
     /// The answers as votes.
-    pub(crate) fn ballot(&self, answers: &Answers) -> Ballot {
-        let mut ballot = Ballot::new(self.drives());
+    pub(crate) fn to_votes(&self, responses: &Responses) -> QuorumResponses {
+        let mut votes = QuorumResponses::new(self.drives());
         for drive in 0..self.drives() {
-            let rows = self.sightings(&answers.rows[drive]);
-            if answers.got & 1 << drive == 0 {
+            let records = self.replicas(&responses.records[drive]);
+            if responses.received & 1 << drive == 0 {
                 continue;
             }
-            if answers.joined & 1 << drive != 0 && !self.config.has(Mutant::JoiningVotes) {
-                ballot.joining(drive, rows);
+            if responses.rebuilding & 1 << drive != 0 && !self.config.has(Mutant::RebuildingVotes) {
+                votes.add_rebuilding(drive, records);
             } else {
-                ballot.voted(drive, rows);
+                votes.add_vote(drive, records);
             }
         }
-        ballot
+        votes
     }
 
     /// Rule 3, or the mutant that undoes what shows fewer than k shards.
-    pub(crate) fn touch(&self, answers: &Answers, want: Want) -> Touch {
-        let mut answers = *answers;
+    pub(crate) fn recover(
+        &self,
+        responses: &Responses,
+        selector: VersionSelector,
+    ) -> RecoveryDecision {
+        let mut responses = *responses;
         loop {
-            let ballot = self.ballot(&answers);
-            let touch = first_touch(&ballot, want);
-            let enough = ballot.voters().len() >= ballot.read_quorum();
-            if touch != Touch::Wait || !enough || !self.config.has(Mutant::UndoBelowData) {
-                return touch;
+            let votes = self.to_votes(&responses);
+            let decision = decide_recovery(&votes, selector);
+            let enough = votes.voters().len() >= votes.read_quorum();
+            if decision != RecoveryDecision::Wait
+                || !enough
+                || !self.config.has(Mutant::RollBackBelowK)
+            {
+                return decision;
             }
-            let newest = answers
-                .rows
+            let newest = responses
+                .records
                 .iter()
                 .flat_map(present)
-                .max_by_key(|row| row.order());
-            let Some(newest) = newest else { return touch };
-            for held in &mut answers.rows {
-                *held = rows(present(held).filter(|row| !row.same(newest)).collect());
+                .max_by_key(|record| record.seq());
+            let Some(newest) = newest else {
+                return decision;
+            };
+            for stored in &mut responses.records {
+                *stored = pack_records(
+                    present(stored)
+                        .filter(|record| !record.same_as(newest))
+                        .collect(),
+                );
             }
         }
     }
 
     /// Notes an answer of a drive.
-    pub(crate) fn note(&self, answers: &mut Answers, at: usize, drive: &Drive, want: Want) {
-        answers.got |= 1 << at;
-        if drive.mode == Mode::Joining {
-            answers.joined |= 1 << at;
+    pub(crate) fn add_response(
+        &self,
+        responses: &mut Responses,
+        index: usize,
+        drive: &Drive,
+        selector: VersionSelector,
+    ) {
+        responses.received |= 1 << index;
+        if drive.mode == Mode::Rebuilding {
+            responses.rebuilding |= 1 << index;
         }
-        answers.rows[at] = self.answer(drive, want);
+        responses.records[index] = self.read_drive(drive, selector);
     }
 
     /// Whether the client may send the operation now.
     pub(crate) fn can_start(&self, state: &State, op: usize) -> bool {
-        let gone_on = |before: usize| match state.ops[before] {
+        let has_moved_on = |previous_op: usize| match state.ops[previous_op] {
             Progress::Idle => false,
-            Progress::Invoked => !self.operations[before].reads(),
-            Progress::Answered | Progress::TimedOut => true,
+            Progress::Invoked => !self.operations[previous_op].is_read(),
+            Progress::Completed | Progress::TimedOut => true,
         };
-        state.ops[op] == Progress::Idle && self.before[op].is_none_or(gone_on)
+        state.ops[op] == Progress::Idle && self.previous_op[op].is_none_or(has_moved_on)
     }
 
     /// The client sends the operation. It gave up on the one before.
@@ -279,13 +314,16 @@ impl Model {
             return;
         }
         state.ops[op] = Progress::Invoked;
-        if let Some(before) = self.before[op]
-            && state.ops[before] == Progress::Invoked
+        if let Some(previous_op) = self.previous_op[op]
+            && state.ops[previous_op] == Progress::Invoked
         {
-            state.ops[before] = Progress::TimedOut;
-            state.linear.iter_mut().for_each(|way| way.unheard(before));
-            state.linear.sort_unstable();
-            state.linear.dedup();
+            state.ops[previous_op] = Progress::TimedOut;
+            state
+                .linearizations
+                .iter_mut()
+                .for_each(|candidate| candidate.discard_result(previous_op));
+            state.linearizations.sort_unstable();
+            state.linearizations.dedup();
         }
     }
 
@@ -297,17 +335,19 @@ impl Model {
     }
 
     /// The client hears something; one that gave up does not.
-    pub(crate) fn tell(&self, state: &mut State, op: usize, told: Told) {
+    pub(crate) fn respond(&self, state: &mut State, op: usize, result: OpResult) {
         if state.ops[op] != Progress::Invoked {
             return;
         }
-        state.linear = self.semantics().told(&state.linear, &state.ops, op, told);
-        state.ops[op] = Progress::Answered;
+        state.linearizations =
+            self.semantics()
+                .observe(&state.linearizations, &state.ops, op, result);
+        state.ops[op] = Progress::Completed;
     }
 
     /// Whether a row that a client was told of is gone: no row that new has enough shards. Only
     /// where nothing is deleted.
-    pub(crate) fn lost(&self, state: &State) -> bool {
+    pub(crate) fn has_lost_write(&self, state: &State) -> bool {
         if !state.acked.is_some() || self.config.versioned {
             return false;
         }
@@ -319,30 +359,32 @@ impl Model {
             return false;
         }
         let drives = &state.drives[..self.drives()];
-        let all = || drives.iter().flat_map(|drive| present(&drive.rows));
-        let whole = |row: Row| {
-            all().filter(|held| held.same(row)).count() >= self.head(row).finish_quorum()
+        let all = || drives.iter().flat_map(|drive| present(&drive.records));
+        let is_recoverable = |record: Record| {
+            all().filter(|stored| stored.same_as(record)).count()
+                >= self.header(record).recommit_quorum()
         };
-        !all().any(|row| row.order() >= state.acked.order() && whole(row))
+        !all().any(|record| record.seq() >= state.acked.seq() && is_recoverable(record))
     }
 
     /// Whether two rows carry one order, on any drives: an alarm that must never ring.
-    pub(crate) fn order_twice(&self, state: &State) -> bool {
+    pub(crate) fn has_duplicate_seq(&self, state: &State) -> bool {
         let all = || {
             state.drives[..self.drives()]
                 .iter()
-                .flat_map(|drive| present(&drive.rows))
+                .flat_map(|drive| present(&drive.records))
         };
-        all().any(|row| all().any(|other| other.order() == row.order() && !other.same(row)))
+        all().any(|record| all().any(|other| other.seq() == record.seq() && !other.same_as(record)))
     }
 
     /// Whether nothing that may follow can be told to a client as a lie.
-    pub(crate) fn is_over(&self, state: &State) -> bool {
-        let mut looks = self
+    pub(crate) fn is_terminal(&self, state: &State) -> bool {
+        let mut observers = self
             .operations
             .iter()
             .zip(&state.ops)
-            .filter(|(kind, _)| kind.looks());
-        looks.clone().next().is_some() && looks.all(|(_, progress)| *progress == Progress::Answered)
+            .filter(|(kind, _)| kind.observes_state());
+        observers.clone().next().is_some()
+            && observers.all(|(_, progress)| *progress == Progress::Completed)
     }
 }

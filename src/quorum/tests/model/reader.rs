@@ -1,84 +1,99 @@
 //! Readers without a fence (rule 7).
 
-use quorum::{ReadDecision, VersionsDecision, Want, read, read_versions, reasked};
+use quorum::{
+    ReadDecision, VersionSelector, VersionsDecision, decide_read, decide_reread, decide_versions,
+};
 
 use crate::config::{Mutant, Operation};
-use crate::linear::Told;
-use crate::model::{Model, Next, Step};
-use crate::row::{Row, Rows, present, rows};
-use crate::state::{Answers, Mode, Progress, State};
+use crate::linearizability::OpResult;
+use crate::model::{Model, Step, Successors};
+use crate::record::{Record, Records, pack_records, present};
+use crate::state::{Mode, Progress, Responses, State};
 
 impl Model {
-    pub(crate) fn readers_act(&self, state: &State, out: &mut Next) {
+    pub(crate) fn reader_steps(&self, state: &State, out: &mut Successors) {
         for op in 0..self.operations.len() {
             let kind = self.operations[op];
-            let open = state.ops[op] == Progress::Invoked || self.can_start(state, op);
-            if !kind.reads() || !open {
+            let active = state.ops[op] == Progress::Invoked || self.can_start(state, op);
+            if !kind.is_read() || !active {
                 continue;
             }
-            let reader = self.reader(op);
+            let reader = self.reader_index(op);
             for drive in 0..self.drives() {
-                let own = &state.drives[drive];
-                if state.readers[reader].got & 1 << drive != 0 || own.mode == Mode::Blank {
+                let drive_state = &state.drives[drive];
+                if state.readers[reader].received & 1 << drive != 0
+                    || drive_state.mode == Mode::Blank
+                {
                     continue;
                 }
                 let mut next = state.clone();
                 self.invoke(&mut next, op);
-                self.note(&mut next.readers[reader], drive, own, want(kind));
+                self.add_response(
+                    &mut next.readers[reader],
+                    drive,
+                    drive_state,
+                    selector_for(kind),
+                );
                 // Whoever knows the answer gives it: later, less could be wrong with it.
                 match self.read(kind, &next.readers[reader]) {
-                    Some(told) => {
-                        self.finish_read(&mut next, op, told);
-                        out.push((Step::AskAndReturn { op, drive }, next));
+                    Some(result) => {
+                        self.finish_read(&mut next, op, result);
+                        out.push((Step::ReadAndReturn { op, drive }, next));
                     }
-                    None => out.push((Step::Ask { op, drive }, next)),
+                    None => out.push((Step::Read { op, drive }, next)),
                 }
             }
             if kind == Operation::Get && state.ops[op] == Progress::Invoked {
-                self.reask(state, op, out);
+                self.reread(state, op, out);
             }
         }
     }
 
     /// Which of the state's readers serves the operation.
-    fn reader(&self, op: usize) -> usize {
+    fn reader_index(&self, op: usize) -> usize {
         self.operations[..op]
             .iter()
-            .filter(|kind| kind.reads())
+            .filter(|kind| kind.is_read())
             .count()
     }
 
-    fn finish_read(&self, state: &mut State, op: usize, told: Told) {
-        state.readers[self.reader(op)] = Answers::default();
-        self.tell(state, op, told);
+    fn finish_read(&self, state: &mut State, op: usize, result: OpResult) {
+        state.readers[self.reader_index(op)] = Responses::default();
+        self.respond(state, op, result);
     }
 
-    fn read(&self, kind: Operation, answers: &Answers) -> Option<Told> {
-        let mut answers = *answers;
-        if self.config.has(Mutant::SilentIsAbsent) {
-            answers.got = self.all();
+    fn read(&self, kind: Operation, responses: &Responses) -> Option<OpResult> {
+        let mut responses = *responses;
+        if self.config.has(Mutant::FailureIsAbsence) {
+            responses.received = self.all_drives();
         }
-        let answers = &answers;
-        let ballot = self.ballot(answers);
-        if kind == Operation::Versions {
-            return match read_versions(&ballot) {
+        let responses = &responses;
+        let votes = self.to_votes(responses);
+        if kind == Operation::ListVersions {
+            return match decide_versions(&votes) {
                 VersionsDecision::Return(versions) => {
-                    let found = versions.iter().map(|version| Row::of(&version.head, false));
-                    Some(self.told(kind, &rows(found.collect())))
+                    let found = versions
+                        .iter()
+                        .map(|version| Record::from_header(&version.header, false));
+                    Some(self.read_result(kind, &pack_records(found.collect())))
                 }
                 _ => None,
             };
         }
         if self.config.has(Mutant::OlderOnQuorum)
-            && let Some(told) = self.newest_on_quorum(answers)
+            && let Some(result) = self.newest_on_quorum(responses)
         {
-            return Some(told);
+            return Some(result);
         }
-        match read(&ballot, Want::Current) {
-            ReadDecision::Return(found) => Some(self.found(found)),
-            ReadDecision::Reask { place } if self.config.has(Mutant::NoReask) => {
-                match reasked(&ballot, Want::Current, ballot.rows_of(place)) {
-                    ReadDecision::Return(found) => Some(self.found(found)),
+        match decide_read(&votes, VersionSelector::Current) {
+            ReadDecision::Return(found) => Some(self.get_result(found)),
+            ReadDecision::Reread { drive_index } if self.config.has(Mutant::NoReread) => {
+                match decide_reread(
+                    &votes,
+                    VersionSelector::Current,
+                    votes.records_of(drive_index),
+                ) {
+                    ReadDecision::Return(found) => Some(self.get_result(found)),
                     _ => None,
                 }
             }
@@ -86,45 +101,59 @@ impl Model {
         }
     }
 
-    fn found(&self, found: Option<quorum::Decided>) -> Told {
-        let row = found.map_or(Row::NONE, |version| Row::of(&version.head, false));
-        self.told(Operation::Get, &[row, Row::NONE, Row::NONE, Row::NONE])
+    fn get_result(&self, found: Option<quorum::DecidedRecord>) -> OpResult {
+        let record = found.map_or(Record::NONE, |version| {
+            Record::from_header(&version.header, false)
+        });
+        self.read_result(
+            Operation::Get,
+            &[record, Record::NONE, Record::NONE, Record::NONE],
+        )
     }
 
     /// Asks the drive that the decision names once more, and believes it if it has not changed.
-    fn reask(&self, state: &State, op: usize, out: &mut Next) {
-        let ballot = self.ballot(&state.readers[self.reader(op)]);
-        let ReadDecision::Reask { place } = read(&ballot, Want::Current) else {
+    fn reread(&self, state: &State, op: usize, out: &mut Successors) {
+        let votes = self.to_votes(&state.readers[self.reader_index(op)]);
+        let ReadDecision::Reread { drive_index } = decide_read(&votes, VersionSelector::Current)
+        else {
             return;
         };
-        let own = &state.drives[place];
-        if own.mode != Mode::Voting {
+        let drive_state = &state.drives[drive_index];
+        if drive_state.mode != Mode::Voting {
             return;
         }
-        let now = self.sightings(&self.answer(own, Want::Current));
-        if let ReadDecision::Return(found) = reasked(&ballot, Want::Current, &now) {
+        let latest = self.replicas(&self.read_drive(drive_state, VersionSelector::Current));
+        if let ReadDecision::Return(found) =
+            decide_reread(&votes, VersionSelector::Current, &latest)
+        {
             let mut next = state.clone();
-            self.finish_read(&mut next, op, self.found(found));
-            out.push((Step::ReaskAndReturn { op, drive: place }, next));
+            self.finish_read(&mut next, op, self.get_result(found));
+            out.push((
+                Step::RereadAndReturn {
+                    op,
+                    drive: drive_index,
+                },
+                next,
+            ));
         }
     }
 
     /// The mutant of way 4.
-    fn newest_on_quorum(&self, answers: &Answers) -> Option<Told> {
-        let all = || answers.rows.iter().flat_map(present);
-        let held = |row: Row| all().filter(|other| other.same(row)).count();
-        let on_quorum = |row: &Row| held(*row) >= self.head(*row).write_quorum();
-        let newest = all().filter(on_quorum).max_by_key(|row| row.order())?;
-        let mut found = Rows::default();
+    fn newest_on_quorum(&self, responses: &Responses) -> Option<OpResult> {
+        let all = || responses.records.iter().flat_map(present);
+        let copies = |record: Record| all().filter(|other| other.same_as(record)).count();
+        let on_quorum = |record: &Record| copies(*record) >= self.header(*record).write_quorum();
+        let newest = all().filter(on_quorum).max_by_key(|record| record.seq())?;
+        let mut found = Records::default();
         found[0] = newest;
-        Some(self.told(Operation::Get, &found))
+        Some(self.read_result(Operation::Get, &found))
     }
 }
 
-fn want(kind: Operation) -> Want {
-    if kind == Operation::Versions {
-        Want::All
+fn selector_for(kind: Operation) -> VersionSelector {
+    if kind == Operation::ListVersions {
+        VersionSelector::All
     } else {
-        Want::Current
+        VersionSelector::Current
     }
 }

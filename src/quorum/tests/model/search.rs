@@ -3,18 +3,18 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::model::{Model, Next, Step};
+use crate::model::{Model, Step, Successors};
 use crate::state::State;
 
 /// What a client or an operator would complain of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Wrong {
+pub(crate) enum Violation {
     /// No order of the operations explains what clients were told.
     NotLinearizable,
     /// What a client was told is durable is gone.
-    Lost,
+    LostWrite,
     /// Two rows carry one order.
-    OrderTwice,
+    DuplicateSeq,
     /// The loss of one node would leave the key undecidable or unreadable.
     DependsOnNode,
 }
@@ -27,7 +27,7 @@ pub(crate) enum Outcome {
     /// So many states were seen that the search stopped.
     Bounded,
     /// Something is wrong, and this is how it came about.
-    Wrong(Wrong, Vec<Step>),
+    Violated(Violation, Vec<Step>),
 }
 
 #[derive(Debug)]
@@ -38,9 +38,9 @@ pub(crate) struct Report {
 
 /// Fingerprints are hashes already.
 #[derive(Default)]
-struct Same(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Same {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -53,36 +53,36 @@ impl Hasher for Same {
 }
 
 /// Where a state was reached from: its parent's number, and which of the parent's steps.
-type Trail = Vec<(u32, u32)>;
+type ParentLinks = Vec<(u32, u32)>;
 
 /// Visits up to about `limit` states.
 pub(crate) fn explore(model: &Model, limit: usize) -> Report {
-    let mut seen: HashSet<u64, BuildHasherDefault<Same>> = HashSet::default();
-    let mut trail: Trail = vec![(u32::MAX, 0)];
-    let start = model.canonical(model.start());
+    let mut seen: HashSet<u64, BuildHasherDefault<IdentityHasher>> = HashSet::default();
+    let mut parents: ParentLinks = vec![(u32::MAX, 0)];
+    let start = model.canonical(model.initial_state());
     seen.insert(start.fingerprint());
     let mut level = vec![(0u32, start)];
-    let mut next = Next::new();
+    let mut next = Successors::new();
     while !level.is_empty() {
-        let mut deeper = Vec::new();
+        let mut next_level = Vec::new();
         for (number, state) in level {
-            model.next(&state, &mut next);
-            for (step, (_, after)) in next.drain(..).enumerate() {
-                let after = model.canonical(after);
-                if !seen.insert(after.fingerprint()) {
+            model.successors(&state, &mut next);
+            for (step, (_, successor)) in next.drain(..).enumerate() {
+                let successor = model.canonical(successor);
+                if !seen.insert(successor.fingerprint()) {
                     continue;
                 }
-                let id = u32::try_from(trail.len()).expect("searches are bounded");
-                trail.push((number, u32::try_from(step).expect("few steps")));
-                if let Some(wrong) = judge(model, &after) {
-                    let steps = retrace(model, &trail, id);
+                let id = u32::try_from(parents.len()).expect("searches are bounded");
+                parents.push((number, u32::try_from(step).expect("few steps")));
+                if let Some(violation) = check_invariants(model, &successor) {
+                    let steps = reconstruct_trace(model, &parents, id);
                     return Report {
                         states: seen.len(),
-                        outcome: Outcome::Wrong(wrong, steps),
+                        outcome: Outcome::Violated(violation, steps),
                     };
                 }
-                if !model.is_over(&after) {
-                    deeper.push((id, after));
+                if !model.is_terminal(&successor) {
+                    next_level.push((id, successor));
                 }
             }
             if seen.len() >= limit {
@@ -92,7 +92,7 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
                 };
             }
         }
-        level = deeper;
+        level = next_level;
     }
     Report {
         states: seen.len(),
@@ -101,31 +101,31 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
 }
 
 /// Goes `walks` random ways from the start, to states deeper than a bounded search sees.
-pub(crate) fn wander(model: &Model, walks: usize) -> Report {
+pub(crate) fn random_walks(model: &Model, walks: usize) -> Report {
     const STEPS_MAX: usize = 100;
-    let mut dice: u64 = 0x5EED_0F5A_125E_4001;
-    let (mut states, mut next) = (0, Next::new());
+    let mut rng: u64 = 0x5EED_0F5A_125E_4001;
+    let (mut states, mut next) = (0, Successors::new());
     for _ in 0..walks {
-        let (mut state, mut steps) = (model.start(), Vec::new());
-        while steps.len() < STEPS_MAX && !model.is_over(&state) {
-            model.next(&state, &mut next);
+        let (mut state, mut steps) = (model.initial_state(), Vec::new());
+        while steps.len() < STEPS_MAX && !model.is_terminal(&state) {
+            model.successors(&state, &mut next);
             if next.is_empty() {
                 break;
             }
-            let mut choice = throw(&mut dice) % next.len();
+            let mut choice = xorshift(&mut rng) % next.len();
             // A read that returns ends most runs: let them come seldom.
-            if next[choice].0.returns() && !throw(&mut dice).is_multiple_of(8) {
-                choice = throw(&mut dice) % next.len();
+            if next[choice].0.returns() && !xorshift(&mut rng).is_multiple_of(8) {
+                choice = xorshift(&mut rng) % next.len();
             }
-            let (step, after) = next.swap_remove(choice);
+            let (step, successor) = next.swap_remove(choice);
             next.clear();
-            state = after;
+            state = successor;
             steps.push(step);
             states += 1;
-            if let Some(wrong) = judge(model, &state) {
+            if let Some(violation) = check_invariants(model, &state) {
                 return Report {
                     states,
-                    outcome: Outcome::Wrong(wrong, steps),
+                    outcome: Outcome::Violated(violation, steps),
                 };
             }
         }
@@ -137,43 +137,45 @@ pub(crate) fn wander(model: &Model, walks: usize) -> Report {
     }
 }
 
-fn throw(dice: &mut u64) -> usize {
-    *dice ^= *dice << 13;
-    *dice ^= *dice >> 7;
-    *dice ^= *dice << 17;
-    (*dice >> 11) as usize
+fn xorshift(rng: &mut u64) -> usize {
+    *rng ^= *rng << 13;
+    *rng ^= *rng >> 7;
+    *rng ^= *rng << 17;
+    (*rng >> 11) as usize
 }
 
-fn judge(model: &Model, state: &State) -> Option<Wrong> {
-    if state.linear.is_empty() {
-        Some(Wrong::NotLinearizable)
-    } else if model.lost(state) {
-        Some(Wrong::Lost)
+fn check_invariants(model: &Model, state: &State) -> Option<Violation> {
+    if state.linearizations.is_empty() {
+        Some(Violation::NotLinearizable)
+    } else if model.has_lost_write(state) {
+        Some(Violation::LostWrite)
     } else if model.depends_on_a_node(state) {
-        Some(Wrong::DependsOnNode)
+        Some(Violation::DependsOnNode)
     } else {
-        model.order_twice(state).then_some(Wrong::OrderTwice)
+        model
+            .has_duplicate_seq(state)
+            .then_some(Violation::DuplicateSeq)
     }
 }
 
 /// The steps that led to a state, found by doing them again.
-fn retrace(model: &Model, trail: &Trail, mut id: u32) -> Vec<Step> {
+fn reconstruct_trace(model: &Model, parents: &ParentLinks, mut id: u32) -> Vec<Step> {
     let mut choices = Vec::new();
-    while let Some((parent, step)) = trail
+    while let Some((parent, step)) = parents
         .get(id as usize)
         .filter(|(parent, _)| *parent != u32::MAX)
     {
         choices.push(*step as usize);
         id = *parent;
     }
-    let mut state = model.canonical(model.start());
+    let mut state = model.canonical(model.initial_state());
     let mut steps = Vec::new();
     for choice in choices.into_iter().rev() {
-        let mut next = Next::new();
-        model.next(&state, &mut next);
-        let (step, after) = next.swap_remove(choice);
+        let mut next = Successors::new();
+        model.successors(&state, &mut next);
+        let (step, successor) = next.swap_remove(choice);
         steps.push(step);
-        state = model.canonical(after);
+        state = model.canonical(successor);
     }
     steps
 }

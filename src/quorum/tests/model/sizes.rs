@@ -1,58 +1,92 @@
 //! Sets of every size. Drives are alike, so a decision depends on nothing but how many of those that vote,
 //! that join and that are silent have the row: all such counts are tried.
 
-use quorum::{Ballot, ReadDecision, Sighting, Touch, Want, first_touch, read};
-use types::{Geometry, Head, Kind};
+use quorum::{
+    QuorumResponses, ReadDecision, RecoveryDecision, ReplicaRecord, VersionSelector, decide_read,
+    decide_recovery,
+};
+use types::{Geometry, RecordHeader, RecordKind};
 
-use crate::row::Row;
+use crate::record::Record;
 
 /// How many drives have the row, and how many of the same kind there are.
-type Share = (usize, usize);
+type CopyCount = (usize, usize);
 
-fn ballot(head: Head, settled: bool, (has, votes): Share, (left, joins): Share) -> Ballot {
-    let rows = vec![Sighting { head, settled }];
-    let mut ballot = Ballot::new(head.geometry.drives());
-    for place in 0..votes {
-        let lacks = place >= has;
-        ballot.voted(place, if lacks { Vec::new() } else { rows.clone() });
+fn build_responses(
+    header: RecordHeader,
+    committed: bool,
+    (voter_copies, voters): CopyCount,
+    (rebuild_copies, rebuilding): CopyCount,
+) -> QuorumResponses {
+    let records = vec![ReplicaRecord { header, committed }];
+    let mut responses = QuorumResponses::new(header.geometry.drives());
+    for drive_index in 0..voters {
+        let lacks = drive_index >= voter_copies;
+        responses.add_vote(
+            drive_index,
+            if lacks { Vec::new() } else { records.clone() },
+        );
     }
-    for place in 0..joins {
-        let lacks = place >= left;
-        ballot.joining(votes + place, if lacks { Vec::new() } else { rows.clone() });
+    for drive_index in 0..rebuilding {
+        let lacks = drive_index >= rebuild_copies;
+        responses.add_rebuilding(
+            voters + drive_index,
+            if lacks { Vec::new() } else { records.clone() },
+        );
     }
-    ballot
+    responses
 }
 
 /// Every row that a set of up to 16 drives may hold.
-fn heads() -> impl Iterator<Item = Head> {
+fn all_headers() -> impl Iterator<Item = RecordHeader> {
     let codes = (1..=16).flat_map(|drives| (1..=drives).map(move |data| (data, drives - data)));
     let codes = codes.filter_map(|(data, parity)| Geometry::new(data, parity).ok());
-    let kinds = [Kind::Object, Kind::Marker, Kind::Tombstone];
-    codes.flat_map(move |code| kinds.map(|kind| Row::new(0x11, 0, 0).head(kind, true, code)))
+    let kinds = [
+        RecordKind::Object,
+        RecordKind::DeleteMarker,
+        RecordKind::Tombstone,
+    ];
+    codes
+        .flat_map(move |code| kinds.map(|kind| Record::new(0x11, 0, 0).to_header(kind, true, code)))
 }
 
 /// Whoever answers, of what W drives have nobody says that it was never there.
 #[test]
-fn what_is_committed_is_void_in_no_set() {
-    for head in heads() {
-        let drives = head.geometry.drives();
-        for votes in 0..=drives {
-            for joins in 0..=drives - votes {
-                let shares = (0..=votes).flat_map(|has| (0..=joins).map(move |left| (has, left)));
-                for (has, left) in shares {
-                    if has + left + (drives - votes - joins) < head.write_quorum() {
+fn committed_record_is_never_void() {
+    for header in all_headers() {
+        let drives = header.geometry.drives();
+        for voters in 0..=drives {
+            for rebuilding in 0..=drives - voters {
+                let counts = (0..=voters).flat_map(|voter_copies| {
+                    (0..=rebuilding).map(move |rebuild_copies| (voter_copies, rebuild_copies))
+                });
+                for (voter_copies, rebuild_copies) in counts {
+                    if voter_copies + rebuild_copies + (drives - voters - rebuilding)
+                        < header.write_quorum()
+                    {
                         continue;
                     }
-                    let ballot = ballot(head, false, (has, votes), (left, joins));
-                    let what = format!("{head:?}: {has} of {votes}, {left} of {joins} that join");
-                    match first_touch(&ballot, Want::All) {
-                        Touch::Decided(history) => assert_eq!(history.versions.len(), 1, "{what}"),
-                        Touch::Conflict(_) => panic!("{what}"),
-                        Touch::Wait | Touch::Finish { .. } | Touch::Widen => {}
+                    let responses = build_responses(
+                        header,
+                        false,
+                        (voter_copies, voters),
+                        (rebuild_copies, rebuilding),
+                    );
+                    let case = format!(
+                        "{header:?}: {voter_copies} of {voters}, {rebuild_copies} of {rebuilding} that join"
+                    );
+                    match decide_recovery(&responses, VersionSelector::All) {
+                        RecoveryDecision::Decided(history) => {
+                            assert_eq!(history.versions.len(), 1, "{case}")
+                        }
+                        RecoveryDecision::Conflict(_) => panic!("{case}"),
+                        RecoveryDecision::Wait
+                        | RecoveryDecision::Recommit { .. }
+                        | RecoveryDecision::ReadAllVersions => {}
                     }
-                    if head.kind != Kind::Tombstone {
-                        let found = read(&ballot, Want::Current);
-                        assert_ne!(found, ReadDecision::Return(None), "{what}");
+                    if header.kind != RecordKind::Tombstone {
+                        let found = decide_read(&responses, VersionSelector::Current);
+                        assert_ne!(found, ReadDecision::Return(None), "{case}");
                     }
                 }
             }
@@ -62,13 +96,17 @@ fn what_is_committed_is_void_in_no_set() {
 
 /// As many may be away as the code has parity: what is settled is read, and its slot taken over.
 #[test]
-fn what_is_settled_is_there_with_m_drives_away_in_every_set() {
-    for head in heads().filter(|head| head.kind == Kind::Object) {
-        let votes = head.geometry.drives() - head.geometry.parity().min(head.geometry.drives() / 2);
-        let ballot = ballot(head, true, (votes, votes), (0, 0));
-        let found = read(&ballot, Want::Current);
-        assert!(matches!(found, ReadDecision::Return(Some(_))), "{head:?}");
-        let touch = first_touch(&ballot, Want::Current);
-        assert!(matches!(touch, Touch::Decided(_)), "{head:?}");
+fn marked_record_is_available_with_m_drives_offline() {
+    for header in all_headers().filter(|header| header.kind == RecordKind::Object) {
+        let voters =
+            header.geometry.drives() - header.geometry.parity().min(header.geometry.drives() / 2);
+        let responses = build_responses(header, true, (voters, voters), (0, 0));
+        let found = decide_read(&responses, VersionSelector::Current);
+        assert!(matches!(found, ReadDecision::Return(Some(_))), "{header:?}");
+        let decision = decide_recovery(&responses, VersionSelector::Current);
+        assert!(
+            matches!(decision, RecoveryDecision::Decided(_)),
+            "{header:?}"
+        );
     }
 }

@@ -3,8 +3,8 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::linear::Linear;
-use crate::row::{Row, Rows, present};
+use crate::linearizability::Linearization;
+use crate::record::{Record, Records, present};
 
 pub(crate) const DRIVES: usize = 4;
 pub(crate) const OPS: usize = 4;
@@ -16,7 +16,7 @@ pub(crate) const READERS: usize = 2;
 pub(crate) enum Mode {
     #[default]
     Voting,
-    Joining,
+    Rebuilding,
     Blank,
 }
 
@@ -26,15 +26,15 @@ pub(crate) struct Drive {
     /// What is of an epoch below is settled.
     pub(crate) floor: u8,
     pub(crate) mode: Mode,
-    pub(crate) rows: Rows,
+    pub(crate) records: Records,
 }
 
 /// Answers to one question: who answered, who of them as a joining drive, and what.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub(crate) struct Answers {
-    pub(crate) got: u8,
-    pub(crate) joined: u8,
-    pub(crate) rows: [Rows; DRIVES],
+pub(crate) struct Responses {
+    pub(crate) received: u8,
+    pub(crate) rebuilding: u8,
+    pub(crate) records: [Records; DRIVES],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -42,9 +42,9 @@ pub(crate) enum Phase {
     #[default]
     Idle,
     /// Only in the mutant that raises before it reads.
-    Raising,
-    Touching,
-    Finishing,
+    Fencing,
+    Recovering,
+    Recommitting,
     Ready,
 }
 
@@ -55,31 +55,31 @@ pub(crate) struct Node {
     pub(crate) fence: u8,
     pub(crate) phase: Phase,
     /// Whether the whole history is asked for.
-    pub(crate) wide: bool,
-    pub(crate) answers: Answers,
+    pub(crate) reads_all_versions: bool,
+    pub(crate) responses: Responses,
     /// What it knows to be decided, newest first.
-    pub(crate) versions: Rows,
+    pub(crate) versions: Records,
     pub(crate) sequence: u8,
     /// The sequences issued and not known to be on W drives, as bits.
-    pub(crate) unsettled: u8,
+    pub(crate) uncommitted: u8,
     /// A newer grant, which waits for the end of the commit in flight.
-    pub(crate) renewed: u8,
+    pub(crate) pending_grant: u8,
     /// Sequences under which the commit in flight was sent before it was coded anew, as bits.
     pub(crate) replaced: u8,
     /// The commit in flight.
-    pub(crate) sending: Row,
+    pub(crate) in_flight: Record,
     pub(crate) acks: u8,
     /// The operations that were there when its last touch began.
-    pub(crate) waited: u8,
+    pub(crate) covered_ops: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum MessageKind {
     Commit,
     /// This order is settled.
-    Settle,
+    Mark,
     /// Everything of this order's epoch up to it is settled.
-    Through,
+    Watermark,
     /// Everything of older epochs is settled.
     Floor,
     /// These rows go.
@@ -89,18 +89,24 @@ pub(crate) enum Kind {
 /// A message that some drives have not received yet, and may never.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Message {
-    pub(crate) kind: Kind,
+    pub(crate) kind: MessageKind,
     pub(crate) node: u8,
     pub(crate) fence: u8,
-    pub(crate) row: Row,
+    pub(crate) record: Record,
     /// More rows that go.
-    pub(crate) also: [Row; 3],
-    pub(crate) left: u8,
+    pub(crate) extra_records: [Record; 3],
+    pub(crate) remaining: u8,
 }
 
 impl Message {
-    fn key(&self) -> (Kind, u8, u8, Row, [Row; 3]) {
-        (self.kind, self.node, self.fence, self.row, self.also)
+    fn key(&self) -> (MessageKind, u8, u8, Record, [Record; 3]) {
+        (
+            self.kind,
+            self.node,
+            self.fence,
+            self.record,
+            self.extra_records,
+        )
     }
 }
 
@@ -110,16 +116,16 @@ pub(crate) enum Progress {
     #[default]
     Idle,
     Invoked,
-    Answered,
+    Completed,
     /// The client heard nothing and went on; it may still happen.
     TimedOut,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub(crate) struct Ledger {
+pub(crate) struct ClusterState {
     pub(crate) index: u8,
     pub(crate) grants: u8,
-    pub(crate) holder: u8,
+    pub(crate) leaseholder: u8,
     pub(crate) membership: u8,
     pub(crate) wiped: u8,
     pub(crate) crashes: u8,
@@ -128,17 +134,17 @@ pub(crate) struct Ledger {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct State {
     pub(crate) drives: [Drive; DRIVES],
-    pub(crate) rebuild: Answers,
+    pub(crate) rebuild: Responses,
     pub(crate) nodes: [Node; 2],
-    pub(crate) readers: [Answers; READERS],
+    pub(crate) readers: [Responses; READERS],
     pub(crate) messages: Vec<Message>,
     pub(crate) ops: [Progress; OPS],
     /// How often each operation was ordered.
     pub(crate) starts: [u8; OPS],
-    pub(crate) ledger: Ledger,
-    pub(crate) linear: Vec<Linear>,
+    pub(crate) cluster_state: ClusterState,
+    pub(crate) linearizations: Vec<Linearization>,
     /// The newest row that a client was told is durable.
-    pub(crate) acked: Row,
+    pub(crate) acked: Record,
 }
 
 impl State {
@@ -149,40 +155,43 @@ impl State {
             .iter_mut()
             .find(|other| other.key() == message.key())
         {
-            Some(other) => other.left |= message.left,
+            Some(other) => other.remaining |= message.remaining,
             None => self.messages.push(message),
         }
     }
 
     /// A number that tells this state from others.
     pub(crate) fn fingerprint(&self) -> u64 {
-        let mut hasher = Fold(0x9E37_79B9_7F4A_7C15);
+        let mut hasher = FoldHasher(0x9E37_79B9_7F4A_7C15);
         self.hash(&mut hasher);
         hasher.finish()
     }
 
     /// Renames the drives so that states that differ only in names become one, and forgets
     /// messages that can change nothing. `forget` must be off where a drive's fence may fall.
-    pub(crate) fn canonical(mut self, drives: usize, forget: bool) -> Self {
-        if forget {
-            self.forget();
+    pub(crate) fn canonical(mut self, drives: usize, prune: bool) -> Self {
+        if prune {
+            self.prune_messages();
         }
-        self.messages.retain(|message| message.left != 0);
+        self.messages.retain(|message| message.remaining != 0);
         self.messages.sort_unstable_by_key(Message::key);
-        let mut names: [([u32; 40], usize); DRIVES] = [([u32::MAX; 40], 0); DRIVES];
-        for (drive, name) in names.iter_mut().enumerate().take(drives) {
-            *name = (self.signature(drive), drive);
+        let mut signatures: [([u32; 40], usize); DRIVES] = [([u32::MAX; 40], 0); DRIVES];
+        for (drive, entry) in signatures.iter_mut().enumerate().take(drives) {
+            *entry = (self.signature(drive), drive);
         }
-        names[..drives].sort_unstable();
-        let order: Vec<usize> = names[..drives].iter().map(|(_, drive)| *drive).collect();
-        if order.is_sorted() {
+        signatures[..drives].sort_unstable();
+        let permutation: Vec<usize> = signatures[..drives]
+            .iter()
+            .map(|(_, drive)| *drive)
+            .collect();
+        if permutation.is_sorted() {
             self
         } else {
-            self.renamed(&order)
+            self.permuted(&permutation)
         }
     }
 
-    fn forget(&mut self) {
+    fn prune_messages(&mut self) {
         let Self {
             drives,
             nodes,
@@ -190,26 +199,29 @@ impl State {
             ..
         } = self;
         for message in messages {
-            for (at, drive) in drives.iter().enumerate() {
-                let idle = match message.kind {
-                    Kind::Settle | Kind::Through => {
-                        let newer = |row: Row| row.settled() && row.order() >= message.row.order();
-                        present(&drive.rows).any(newer)
+            for (index, drive) in drives.iter().enumerate() {
+                let is_noop = match message.kind {
+                    MessageKind::Mark | MessageKind::Watermark => {
+                        let newer = |record: Record| {
+                            record.is_marked() && record.seq() >= message.record.seq()
+                        };
+                        present(&drive.records).any(newer)
                     }
-                    Kind::Floor => drive.floor >= message.row.epoch(),
-                    Kind::Commit => {
+                    MessageKind::Floor => drive.floor >= message.record.epoch(),
+                    MessageKind::Commit => {
                         let node = &nodes[usize::from(message.node)];
-                        let waits = node.fence == message.fence && node.sending.same(message.row);
-                        let held = |row: Row| row.same(message.row);
+                        let waits =
+                            node.fence == message.fence && node.in_flight.same_as(message.record);
+                        let held = |record: Record| record.same_as(message.record);
                         drive.fence > message.fence
                             || (!waits
                                 && drive.fence == message.fence
-                                && present(&drive.rows).any(held))
+                                && present(&drive.records).any(held))
                     }
-                    Kind::Discard => drive.fence > message.fence,
+                    MessageKind::Discard => drive.fence > message.fence,
                 };
-                if idle && drive.mode != Mode::Blank {
-                    message.left &= !(1 << at);
+                if is_noop && drive.mode != Mode::Blank {
+                    message.remaining &= !(1 << index);
                 }
             }
         }
@@ -217,71 +229,78 @@ impl State {
 
     fn signature(&self, drive: usize) -> [u32; 40] {
         let bit = |mask: u8| u32::from(mask >> drive & 1);
-        let own = &self.drives[drive];
+        let drive_state = &self.drives[drive];
         let mut words = [0u32; 40];
-        let mut at = 0;
+        let mut index = 0;
         let mut put = |word: u32| {
-            words[at] = word;
-            at += 1;
+            words[index] = word;
+            index += 1;
         };
-        put(u32::from(own.floor) << 16 | u32::from(own.fence) << 8 | own.mode as u32);
-        own.rows.iter().for_each(|row| put(row.word()));
-        let nodes = self.nodes.iter().map(|node| &node.answers);
-        for answers in nodes.chain(&self.readers).chain([&self.rebuild]) {
-            put(bit(answers.got) << 1 | bit(answers.joined));
-            answers.rows[drive].iter().for_each(|row| put(row.word()));
+        put(u32::from(drive_state.floor) << 16
+            | u32::from(drive_state.fence) << 8
+            | drive_state.mode as u32);
+        drive_state
+            .records
+            .iter()
+            .for_each(|record| put(record.bits()));
+        let nodes = self.nodes.iter().map(|node| &node.responses);
+        for responses in nodes.chain(&self.readers).chain([&self.rebuild]) {
+            put(bit(responses.received) << 1 | bit(responses.rebuilding));
+            responses.records[drive]
+                .iter()
+                .for_each(|record| put(record.bits()));
         }
         put(bit(self.nodes[0].acks) << 1 | bit(self.nodes[1].acks));
-        let left = self.messages.iter().enumerate();
-        put(left.fold(0, |mask, (at, message)| {
-            mask | bit(message.left) << (at & 31)
+        let messages = self.messages.iter().enumerate();
+        put(messages.fold(0, |mask, (index, message)| {
+            mask | bit(message.remaining) << (index & 31)
         }));
         words
     }
 
     /// The same state with the drive `order[i]` called `i`.
-    fn renamed(&self, order: &[usize]) -> Self {
+    fn permuted(&self, permutation: &[usize]) -> Self {
         let mask = |old: u8| -> u8 {
-            let bits = order
+            let bits = permutation
                 .iter()
                 .enumerate()
                 .filter(|(_, drive)| old >> **drive & 1 != 0);
-            bits.fold(0, |mask, (name, _)| mask | 1 << name)
+            bits.fold(0, |mask, (new_index, _)| mask | 1 << new_index)
         };
-        let answers = |old: &Answers| {
-            let mut new = Answers {
-                got: mask(old.got),
-                joined: mask(old.joined),
+        let permute = |old: &Responses| {
+            let mut new = Responses {
+                received: mask(old.received),
+                rebuilding: mask(old.rebuilding),
                 ..*old
             };
-            for (name, drive) in order.iter().enumerate() {
-                new.rows[name] = old.rows[*drive];
+            for (new_index, drive) in permutation.iter().enumerate() {
+                new.records[new_index] = old.records[*drive];
             }
             new
         };
         let mut new = self.clone();
-        for (name, drive) in order.iter().enumerate() {
-            new.drives[name] = self.drives[*drive];
+        for (new_index, drive) in permutation.iter().enumerate() {
+            new.drives[new_index] = self.drives[*drive];
         }
         for (node, old) in new.nodes.iter_mut().zip(&self.nodes) {
-            node.answers = answers(&old.answers);
+            node.responses = permute(&old.responses);
             node.acks = mask(old.acks);
         }
         for (reader, old) in new.readers.iter_mut().zip(&self.readers) {
-            *reader = answers(old);
+            *reader = permute(old);
         }
-        new.rebuild = answers(&self.rebuild);
+        new.rebuild = permute(&self.rebuild);
         for message in &mut new.messages {
-            message.left = mask(message.left);
+            message.remaining = mask(message.remaining);
         }
         new
     }
 }
 
 /// A fast hash of many small numbers; states are told apart by 64 bits.
-struct Fold(u64);
+struct FoldHasher(u64);
 
-impl Fold {
+impl FoldHasher {
     fn mix(&mut self, word: u64) {
         let product = u128::from(self.0 ^ word) * 0xA076_1D64_78BD_642F;
         let [high, low] = [(product >> 64) as u64, product as u64];
@@ -292,7 +311,7 @@ impl Fold {
     }
 }
 
-impl Hasher for Fold {
+impl Hasher for FoldHasher {
     fn finish(&self) -> u64 {
         self.0 ^ (self.0 >> 31)
     }

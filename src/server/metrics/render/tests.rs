@@ -3,9 +3,9 @@ use std::time::Duration;
 use types::Geometry;
 
 use super::*;
-use crate::health::{HealthView, Majority, Phase, SetHealth};
+use crate::health::{HealthView, Phase, RaftMargin, SetHealth};
 
-const SNAPSHOTS: ledger::SnapshotStats = ledger::SnapshotStats {
+const SNAPSHOTS: cluster_state::SnapshotStats = cluster_state::SnapshotStats {
     bytes: 5000,
     log_entries: 12,
     failures: 2,
@@ -13,7 +13,7 @@ const SNAPSHOTS: ledger::SnapshotStats = ledger::SnapshotStats {
 
 fn set_health() -> SetHealth {
     SetHealth {
-        at: (1, 0),
+        id: (1, 0),
         geometry: Geometry::new(1, 1).unwrap(),
         online: 1,
         local: 1,
@@ -26,8 +26,8 @@ fn set_health() -> SetHealth {
     }
 }
 
-fn facts() -> Facts {
-    let drive = |path: &str, online| DriveFacts {
+fn test_snapshot() -> MetricsSnapshot {
+    let drive = |path: &str, online| DriveSnapshot {
         path: path.to_owned(),
         geometry: Geometry::new(1, 1).unwrap(),
         online,
@@ -43,46 +43,46 @@ fn facts() -> Facts {
         timeouts: 0,
         errors: u64::from(!online),
         batches: 5,
-        returns: u64::from(online),
+        reattachments: u64::from(online),
         repairs: 0,
     };
-    Facts {
+    MetricsSnapshot {
         server: "127.0.0.1:9000".to_owned(),
         health: HealthView {
             phase: Phase::Serving,
             sets: vec![set_health()],
-            majority: Majority::Ample,
+            raft_margin: RaftMargin::Spare,
             may_be_partitioned: false,
             blocker: None,
             default_classes: true,
         },
         drives: vec![drive("/d1", true), drive("/d2", false)],
-        other_drives: Vec::new(),
+        remote_drives: Vec::new(),
         nodes: (1, 1),
-        keys: kms::Health::default(),
+        keys: kms::KeySourceHealth::default(),
         buckets: 3,
         state_usage: crate::metrics::StateUsage::default(),
         usage: None,
-        moved: 0,
+        keys_moved: 0,
         certificate_expiry_s: None,
-        moving: 0,
-        leads: true,
-        unheard_s: 7,
+        slots_moving: 0,
+        is_leader: true,
+        staleness_secs: 7,
         root_mismatch: false,
-        node_ca: ledger::CaVersion::default(),
+        node_ca: cluster_state::CaVersion::default(),
         state_degraded: false,
-        gossip_refused: 4,
+        gossip_rejected: 4,
         snapshots: SNAPSHOTS,
         audit: Vec::new(),
-        failed_sign_ins: Vec::new(),
-        delayed_sign_ins: 0,
-        heal: HealFacts {
+        auth_failures: Vec::new(),
+        auth_delayed: 0,
+        heal: HealSnapshot {
             scanned: 9,
             healed: 2,
             lost: 0,
             undecidable: 0,
             failed: 1,
-            ..HealFacts::default()
+            ..HealSnapshot::default()
         },
     }
 }
@@ -97,12 +97,12 @@ fn value(page: &str, sample: &str) -> f64 {
 #[test]
 fn requests_are_counted_by_operation_and_outcome() {
     let metrics = Metrics::new();
-    metrics.called("PutObject", 200, Duration::from_millis(60));
-    metrics.called("PutObject", 404, Duration::from_millis(1));
-    metrics.called("PutObject", 503, Duration::from_secs(60));
-    metrics.began();
-    metrics.sent(7);
-    let page = render(Section::Node, &metrics, &facts());
+    metrics.record_request("PutObject", 200, Duration::from_millis(60));
+    metrics.record_request("PutObject", 404, Duration::from_millis(1));
+    metrics.record_request("PutObject", 503, Duration::from_secs(60));
+    metrics.request_started();
+    metrics.add_sent(7);
+    let page = render(Section::Node, &metrics, &test_snapshot());
     let labels = "{api=\"putobject\",server=\"127.0.0.1:9000\"}";
     assert_eq!(
         value(&page, &format!("minio_s3_requests_total{labels}")),
@@ -146,8 +146,8 @@ fn requests_are_counted_by_operation_and_outcome() {
 }
 
 #[test]
-fn the_cluster_page_says_what_is_down() {
-    let page = render(Section::Cluster, &Metrics::new(), &facts());
+fn cluster_page_reports_offline_drives() {
+    let page = render(Section::Cluster, &Metrics::new(), &test_snapshot());
     let server = "{server=\"127.0.0.1:9000\"}";
     let table = [
         ("minio_cluster_drive_online_total", 1.0),
@@ -171,24 +171,24 @@ fn the_cluster_page_says_what_is_down() {
 }
 
 #[test]
-fn what_drives_did_is_told_of_each() {
-    let page = render(Section::Node, &Metrics::new(), &facts());
+fn drive_counters_are_reported_per_drive() {
+    let page = render(Section::Node, &Metrics::new(), &test_snapshot());
     for (name, expected) in [
         ("minio_node_drive_errors_availability", [0.0, 1.0]),
         ("sarsen_node_drive_log_batches_total", [5.0, 5.0]),
         ("sarsen_node_drive_returns_total", [1.0, 0.0]),
     ] {
-        let of = |drive| {
+        let drive_value = |drive| {
             let labels = format!("{{drive=\"{drive}\",server=\"127.0.0.1:9000\"}}");
             value(&page, &format!("{name}{labels}"))
         };
-        assert_eq!(["/d1", "/d2"].map(of), expected, "{name}");
+        assert_eq!(["/d1", "/d2"].map(drive_value), expected, "{name}");
     }
 }
 
 #[test]
-fn gossip_that_was_refused_is_counted() {
-    let page = render(Section::Node, &Metrics::new(), &facts());
+fn rejected_gossip_is_counted() {
+    let page = render(Section::Node, &Metrics::new(), &test_snapshot());
     let sample = "sarsen_gossip_refused_total{server=\"127.0.0.1:9000\"}";
     assert_eq!(value(&page, sample), 4.0);
 }
@@ -202,8 +202,8 @@ fn every_sample_belongs_to_the_family_before_it() {
         Section::Resource,
     ] {
         let metrics = Metrics::new();
-        metrics.called("GetObject", 200, Duration::ZERO);
-        let page = render(section, &metrics, &facts());
+        metrics.record_request("GetObject", 200, Duration::ZERO);
+        let page = render(section, &metrics, &test_snapshot());
         let mut family = "";
         let mut seen = Vec::new();
         for line in page.lines() {

@@ -12,7 +12,7 @@ pub(crate) struct Source {
 }
 
 /// All text files that belong to the project.
-pub(crate) fn tree() -> Vec<Source> {
+pub(crate) fn repository_files() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
@@ -23,7 +23,7 @@ pub(crate) fn tree() -> Vec<Source> {
 }
 
 fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
-    let foreign = [
+    let ignored = [
         ".git",
         "target",
         ".venv",
@@ -37,7 +37,7 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        if path.is_dir() && !foreign.contains(&name.as_str()) {
+        if path.is_dir() && !ignored.contains(&name.as_str()) {
             walk(root, &path, files);
         } else if path.is_file() && name != "Cargo.lock" {
             // What is no text has no lines to judge.
@@ -55,16 +55,18 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
 }
 
 /// The code without comments and without what stands in quotes.
-pub(crate) fn bare(text: &str) -> String {
+pub(crate) fn code_only(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let skipped = match c {
             '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
-            '/' if rest.starts_with("/*") => comment(rest),
-            '"' => quoted(rest),
-            'r' if !out.ends_with(|c: char| c.is_alphanumeric() || c == '_') => raw(rest),
-            '\'' => character(rest),
+            '/' if rest.starts_with("/*") => comment_len(rest),
+            '"' => string_len(rest),
+            'r' if !out.ends_with(|c: char| c.is_alphanumeric() || c == '_') => {
+                raw_string_len(rest)
+            }
+            '\'' => char_literal_len(rest),
             _ => 0,
         };
         if skipped == 0 {
@@ -72,42 +74,42 @@ pub(crate) fn bare(text: &str) -> String {
             rest = &rest[c.len_utf8()..];
         } else {
             out.push(' ');
-            let (gone, next) = rest.split_at(skipped);
-            out.extend(gone.chars().filter(|c| *c == '\n'));
+            let (removed, next) = rest.split_at(skipped);
+            out.extend(removed.chars().filter(|c| *c == '\n'));
             rest = next;
         }
     }
     out
 }
 
-fn comment(text: &str) -> usize {
+fn comment_len(text: &str) -> usize {
     let mut depth = 0;
-    let mut at = 0;
-    while at < text.len() {
-        match text.get(at..at + 2) {
-            Some("/*") => (depth, at) = (depth + 1, at + 2),
-            Some("*/") => (depth, at) = (depth - 1, at + 2),
-            _ => at += 1,
+    let mut pos = 0;
+    while pos < text.len() {
+        match text.get(pos..pos + 2) {
+            Some("/*") => (depth, pos) = (depth + 1, pos + 2),
+            Some("*/") => (depth, pos) = (depth - 1, pos + 2),
+            _ => pos += 1,
         }
         if depth == 0 {
-            return at;
+            return pos;
         }
     }
     text.len()
 }
 
-fn quoted(text: &str) -> usize {
+fn string_len(text: &str) -> usize {
     let mut escaped = false;
-    for (at, c) in text.char_indices().skip(1) {
+    for (pos, c) in text.char_indices().skip(1) {
         match c {
-            '"' if !escaped => return at + 1,
+            '"' if !escaped => return pos + 1,
             _ => escaped = c == '\\' && !escaped,
         }
     }
     text.len()
 }
 
-fn raw(text: &str) -> usize {
+fn raw_string_len(text: &str) -> usize {
     let hashes = text[1..].chars().take_while(|c| *c == '#').count();
     let open = 1 + hashes;
     if !text[open..].starts_with('"') {
@@ -116,16 +118,18 @@ fn raw(text: &str) -> usize {
     let close = format!("\"{}", "#".repeat(hashes));
     text[open + 1..]
         .find(&close)
-        .map_or(text.len(), |at| open + 1 + at + close.len())
+        .map_or(text.len(), |pos| open + 1 + pos + close.len())
 }
 
 /// A character in quotes; nothing for a lifetime.
-fn character(text: &str) -> usize {
+fn char_literal_len(text: &str) -> usize {
     let mut chars = text.char_indices().skip(1);
     match chars.next() {
-        Some((_, '\\')) => text[3.min(text.len())..].find('\'').map_or(0, |at| at + 4),
+        Some((_, '\\')) => text[3.min(text.len())..]
+            .find('\'')
+            .map_or(0, |pos| pos + 4),
         Some(_) => match chars.next() {
-            Some((at, '\'')) => at + 1,
+            Some((pos, '\'')) => pos + 1,
             _ => 0,
         },
         None => 0,
@@ -135,11 +139,13 @@ fn character(text: &str) -> usize {
 /// The bare code before the tests of the file, with nested imports of the standard library spelt
 /// out, so that `use std::{fmt, fs}` reads as `std::fs` too.
 pub(crate) fn production(text: &str) -> String {
-    let mut code = bare(text);
-    if let Some(at) = code.find("#[cfg(test)]\nmod tests") {
-        code.truncate(at);
+    let mut code = code_only(text);
+    if let Some(pos) = code.find("#[cfg(test)]\nmod tests") {
+        code.truncate(pos);
     }
-    let nested = code.match_indices("use std::{").map(|(at, _)| &code[at..]);
+    let nested = code
+        .match_indices("use std::{")
+        .map(|(pos, _)| &code[pos..]);
     let inside: Vec<String> = nested
         .map(|rest| rest.split(';').next().unwrap_or_default())
         .flat_map(|list| {
@@ -153,25 +159,25 @@ pub(crate) fn production(text: &str) -> String {
 }
 
 /// How often a word, or a path of words, stands in the code by itself.
-pub(crate) fn words(code: &str, word: &str) -> usize {
-    let part = |c: char| c.is_alphanumeric() || c == '_';
-    let alone = |(at, _): &(usize, &str)| {
-        !code[..*at].ends_with(part) && !code[at + word.len()..].starts_with(part)
+pub(crate) fn count_word(code: &str, word: &str) -> usize {
+    let is_ident = |c: char| c.is_alphanumeric() || c == '_';
+    let is_whole_word = |(pos, _): &(usize, &str)| {
+        !code[..*pos].ends_with(is_ident) && !code[pos + word.len()..].starts_with(is_ident)
     };
-    code.match_indices(word).filter(alone).count()
+    code.match_indices(word).filter(is_whole_word).count()
 }
 
 /// The text from an opening brace to its closing one.
 pub(crate) fn block(code: &str) -> String {
     let mut depth = 0;
-    for (at, c) in code.char_indices() {
+    for (pos, c) in code.char_indices() {
         match c {
             '{' => depth += 1,
             '}' => depth -= 1,
             _ => {}
         }
         if depth == 0 {
-            return code[..at].to_owned();
+            return code[..pos].to_owned();
         }
     }
     code.to_owned()
@@ -182,14 +188,14 @@ pub(crate) fn test_modules(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
         let (folder, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
-        let own = name.trim_end_matches(".rs");
-        let folder = match own {
+        let stem = name.trim_end_matches(".rs");
+        let folder = match stem {
             "lib" | "main" | "mod" => folder.to_owned(),
-            _ => format!("{folder}/{own}"),
+            _ => format!("{folder}/{stem}"),
         };
-        let code = bare(&file.text);
-        for (at, mark) in code.match_indices("#[cfg(test)]") {
-            let line = code[at + mark.len()..]
+        let code = code_only(&file.text);
+        for (pos, attribute) in code.match_indices("#[cfg(test)]") {
+            let line = code[pos + attribute.len()..]
                 .trim_start()
                 .lines()
                 .next()
@@ -204,7 +210,7 @@ pub(crate) fn test_modules(files: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn comments_and_quotes_are_left_out() {
+fn strips_comments_and_literals() {
     let table = [
         ("a // b\nc", "a  \nc"),
         ("a /* b /* c */ d */ e", "a   e"),
@@ -216,6 +222,6 @@ fn comments_and_quotes_are_left_out() {
         ("'\\u{41}' b", "  b"),
     ];
     for (text, expected) in table {
-        assert_eq!(bare(text), expected, "{text}");
+        assert_eq!(code_only(text), expected, "{text}");
     }
 }

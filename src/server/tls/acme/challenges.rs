@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use tokio_rustls::server::TlsStream;
 
 use crate::admission::Connection;
-use crate::listen::{Entrance, Serving};
+use crate::listen::{AlpnHandler, ConnectionFuture};
 use crate::tls::Error;
 
 const PROTOCOL: &[u8] = b"acme-tls/1";
@@ -56,8 +56,8 @@ impl Challenges {
     }
 }
 
-impl Entrance for Challenges {
-    fn tls(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
+impl AlpnHandler for Challenges {
+    fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
         if protocol != PROTOCOL {
             return None;
         }
@@ -70,21 +70,21 @@ impl Entrance for Challenges {
     }
 
     /// The handshake was all.
-    fn serve(&self, _: TlsStream<peer::Socket>, _connection: Arc<Connection>) -> Serving {
+    fn serve(&self, _: TlsStream<rpc::Socket>, _connection: Arc<Connection>) -> ConnectionFuture {
         Box::pin(async {})
     }
 
-    fn page(&self, path: &str) -> Option<String> {
-        let (token, open) = (path.strip_prefix(PATH)?, self.0.lock());
-        let response = open.iter().find(|response| response.token == token)?;
+    fn plain_http_response(&self, path: &str) -> Option<String> {
+        let (token, pending) = (path.strip_prefix(PATH)?, self.0.lock());
+        let response = pending.iter().find(|response| response.token == token)?;
         Some(response.key_authorization.clone())
     }
 }
 
 impl ResolvesServerCert for Challenges {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (domain, open) = (hello.server_name()?, self.0.lock());
-        let response = open.iter().find(|response| response.domain == domain)?;
+        let (domain, pending) = (hello.server_name()?, self.0.lock());
+        let response = pending.iter().find(|response| response.domain == domain)?;
         Some(Arc::clone(&response.certificate))
     }
 }

@@ -21,14 +21,14 @@ use instant_acme::{
 use tokio::time::error::Elapsed;
 
 use super::challenges::Challenges;
-use crate::config::Acme;
-use crate::tls::files::{self, Readers, replace};
+use crate::config::AcmeConfig;
+use crate::tls::files::{self, FileMode, write_atomic};
 use crate::tls::{self, client_config};
 
 const POLLING: RetryPolicy = RetryPolicy::new()
     .backoff(1.5)
     .timeout(Duration::from_secs(120));
-const ANSWER_LEN_MAX: usize = 1 << 20;
+const RESPONSE_LEN_MAX: usize = 1 << 20;
 const NO_SUCH_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
 /// Why an order brought no certificate.
@@ -41,24 +41,24 @@ pub(super) enum Error {
     #[error("account.json: {0}")]
     Account(#[from] serde_json::Error),
     #[error("the order took too long")]
-    Slow(#[from] Elapsed),
+    Timeout(#[from] Elapsed),
     #[error("the server does not offer this challenge: see SARSEN_ACME_CHALLENGE")]
     NoChallenge,
     #[error("the server refused the order, and does not say why")]
-    Refused,
+    Rejected,
     #[error("the new certificate is due for renewal already: is the clock right?")]
-    DueAtOnce,
+    AlreadyDue,
 }
 
 /// Answers with a chain and its new key, as PEM.
 pub(super) async fn order(
-    config: &Acme,
+    config: &AcmeConfig,
     account_file: &Path,
     challenges: &Challenges,
 ) -> Result<String, Error> {
     let domains = config.domains.iter().cloned();
     let domains: Vec<Identifier> = domains.map(Identifier::Dns).collect();
-    let account = account(config, account_file).await?;
+    let account = load_or_create_account(config, account_file).await?;
     let order = account.new_order(&NewOrder::new(&domains)).await;
     if let Err(instant_acme::Error::Api(problem)) = &order
         && problem.r#type.as_deref() == Some(NO_SUCH_ACCOUNT)
@@ -76,15 +76,15 @@ pub(super) async fn order(
             challenge.set_ready().await?;
         }
     }
-    validated(&mut order).await?;
+    wait_for_validation(&mut order).await?;
     let key = order.finalize().await?;
     let chain = order.poll_certificate(&POLLING).await?;
     Ok(format!("{chain}\n{key}"))
 }
 
 /// The account in the file, or a new one, which is put there.
-async fn account(config: &Acme, file: &Path) -> Result<Account, Error> {
-    let builder = Account::builder_with_http(Box::new(Https::new(config)));
+async fn load_or_create_account(config: &AcmeConfig, file: &Path) -> Result<Account, Error> {
+    let builder = Account::builder_with_http(Box::new(HttpsClient::new(config)));
     if file.exists() {
         let credentials = serde_json::from_slice(&files::read(file)?)?;
         return Ok(builder.from_credentials(credentials).await?);
@@ -100,12 +100,12 @@ async fn account(config: &Acme, file: &Path) -> Result<Account, Error> {
     let binding = binding.map(|binding| ExternalAccountKey::new(binding.id.clone(), &binding.key));
     let creating = builder.create(&new, config.url.clone(), binding.as_ref());
     let (account, credentials) = creating.await?;
-    replace(file, serde_json::to_vec(&credentials)?, Readers::Owner)?;
+    write_atomic(file, serde_json::to_vec(&credentials)?, FileMode::Private)?;
     Ok(account)
 }
 
 /// Waits until the server has tried all challenges. Why one failed, only that challenge tells.
-async fn validated(order: &mut Order) -> Result<(), Error> {
+async fn wait_for_validation(order: &mut Order) -> Result<(), Error> {
     if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
         return Ok(());
     }
@@ -116,33 +116,35 @@ async fn validated(order: &mut Order) -> Result<(), Error> {
             return Err(Error::Acme(problem.into()));
         }
     }
-    Err(Error::Refused)
+    Err(Error::Rejected)
 }
 
 /// A client that trusts whom this server trusts.
-struct Https(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
+struct HttpsClient(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
 
-impl Https {
-    fn new(config: &Acme) -> Self {
-        let tls = client_config(&config.authorities);
+impl HttpsClient {
+    fn new(config: &AcmeConfig) -> Self {
+        let tls = client_config(&config.ca_paths);
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = connector.https_only().enable_http1().build();
         Self(Client::builder(TokioExecutor::new()).build(connector))
     }
 }
 
-impl HttpClient for Https {
+impl HttpClient for HttpsClient {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
         let (url, sending) = (request.uri().clone(), self.0.request(request));
         Box::pin(async move {
-            let answer = sending.await.map_err(|error| {
+            let response = sending.await.map_err(|error| {
                 let cause = successors(error.source(), |&error| error.source()).last();
                 instant_acme::Error::Other(format!("{url}: {}", cause.unwrap_or(&error)).into())
             })?;
-            Ok(answer.map(|body| Limited::new(body, ANSWER_LEN_MAX)).into())
+            Ok(response
+                .map(|body| Limited::new(body, RESPONSE_LEN_MAX))
+                .into())
         })
     }
 }

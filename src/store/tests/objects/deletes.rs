@@ -2,48 +2,49 @@
 
 use std::sync::atomic::Ordering;
 
-use drive::{Discard, Drive, Fault, Fence, Twin};
-use store::{Depth, Error, Put, Store, Versioning};
-use types::{Head, VersionId};
+use drive::{Discard, Drive, Fault, Fence, MemoryDrive};
+use store::{Error, HealDepth, PutParams, Store, Versioning};
+use types::{RecordHeader, VersionId};
 
-use crate::recount::walk;
-use crate::rig::{
-    Rig, calm, delete, delete_version, get, heads, put, put_of, register, slot_of, try_put, version,
+use crate::fixture::{
+    Fixture, delete, delete_version, get, get_version, headers, put, put_params, quiesce,
+    record_key, slot_of, try_put,
 };
-use crate::upload_crashes::mortal;
+use crate::heal_scan::run_scan;
+use crate::upload_crashes::crashing_store;
 
 /// A put reaches two drives that no read quorum need meet, and its process ends: so many by its
 /// turn, and then these.
-async fn cut_off(versioning: Versioning, writes: usize, late: &[usize]) -> Rig {
-    let rig = Rig::new(2, 2);
-    put(&rig.store(1), "another", b"batch").await;
-    let (store, left) = mortal(&rig, 2, writes, late);
+async fn interrupted_put(versioning: Versioning, writes: usize, late: &[usize]) -> Fixture {
+    let fixture = Fixture::new(2, 2);
+    put(&fixture.store(1), "another", b"batch").await;
+    let (store, write_budget) = crashing_store(&fixture, 2, writes, late);
     let limit = std::time::Duration::from_secs(30);
-    let put = Put {
+    let put = PutParams {
         versioning,
-        ..put_of(4)
+        ..put_params(4)
     };
-    let done = tokio::time::timeout(limit, try_put(&store, "k", &put, b"late")).await;
-    assert!(!matches!(done, Ok(Ok(_))), "{done:?}");
-    assert_eq!(left.load(Ordering::Relaxed), 0);
+    let result = tokio::time::timeout(limit, try_put(&store, "k", &put, b"late")).await;
+    assert!(!matches!(result, Ok(Ok(_))), "{result:?}");
+    assert_eq!(write_budget.load(Ordering::Relaxed), 0);
     drop(store);
-    calm().await;
-    rig.crash();
-    rig
+    quiesce().await;
+    fixture.crash();
+    fixture
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_is_not_finished_later() {
-    let rig = cut_off(Versioning::Off, 0, &[2, 3]).await;
-    let store = rig.store(3);
+async fn interrupted_put_is_not_completed_after_delete() {
+    let fixture = interrupted_put(Versioning::Off, 0, &[2, 3]).await;
+    let store = fixture.store(3);
     delete(&store, "k").await.unwrap();
-    walk(&store, Depth::Rows).await;
+    run_scan(&store, HealDepth::Records).await;
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }
 
 /// However the null version is named, and whatever became of the bucket since.
 #[tokio::test(start_paused = true)]
-async fn nor_if_a_drive_that_may_have_it_was_away() {
+async fn interrupted_put_is_not_completed_after_delete_with_drive_offline() {
     let null = Some(VersionId::Null);
     let cases = [
         (Versioning::Off, Versioning::Off, None),
@@ -52,169 +53,180 @@ async fn nor_if_a_drive_that_may_have_it_was_away() {
         (Versioning::Suspended, Versioning::Suspended, null),
         (Versioning::Suspended, Versioning::Enabled, null),
     ];
-    for ((then, now, version), away) in cases.iter().flat_map(|case| [(case, 0), (case, 1)]) {
-        let rig = cut_off(*then, 1, &[1]).await;
-        rig.twins[away].fail(Fault::Offline);
-        let store = rig.store(3);
-        delete_version(&store, "k", *now, *version).await.unwrap();
-        rig.twins[away].mend(Fault::Offline);
-        walk(&store, Depth::Rows).await;
-        let what = format!("{then:?} {now:?} {version:?} {away}");
-        assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "{what}");
+    for ((put_mode, delete_mode, version), offline) in
+        cases.iter().flat_map(|case| [(case, 0), (case, 1)])
+    {
+        let fixture = interrupted_put(*put_mode, 1, &[1]).await;
+        fixture.drives[offline].inject_fault(Fault::Offline);
+        let store = fixture.store(3);
+        delete_version(&store, "k", *delete_mode, *version)
+            .await
+            .unwrap();
+        fixture.drives[offline].clear_fault(Fault::Offline);
+        run_scan(&store, HealDepth::Records).await;
+        let label = format!("{put_mode:?} {delete_mode:?} {version:?} {offline}");
+        assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "{label}");
     }
 }
 
 /// The tombstone of what nobody heard of stands in the history where it was made: what is written
 /// then follows it, and older versions stay.
 #[tokio::test(start_paused = true)]
-async fn a_tombstone_of_nothing_keeps_the_versions_around_it() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
-    let versioned = Put {
+async fn tombstone_for_absent_null_version_keeps_other_versions() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let versioned = PutParams {
         versioning: Versioning::Enabled,
-        ..put_of(4)
+        ..put_params(4)
     };
     let before = try_put(&store, "k", &versioned, b"old!").await.unwrap();
-    rig.twins[3].fail(Fault::Offline);
+    fixture.drives[3].inject_fault(Fault::Offline);
     let null = Some(VersionId::Null);
     let gone = delete_version(&store, "k", Versioning::Enabled, null).await;
     assert_eq!(gone.unwrap().version, null);
     assert_eq!(get(&store, "k").await.unwrap(), b"old!");
     let after = try_put(&store, "k", &versioned, b"new!").await.unwrap();
-    rig.twins[3].mend(Fault::Offline);
-    calm().await;
-    let store = rig.store(2);
+    fixture.drives[3].clear_fault(Fault::Offline);
+    quiesce().await;
+    let store = fixture.store(2);
     for _ in 0..2 {
-        walk(&store, Depth::Rows).await;
+        run_scan(&store, HealDepth::Records).await;
     }
     for (written, bytes) in [(&before, b"old!"), (&after, b"new!")] {
-        let found = version(&store, "k", Some(written.version)).await;
+        let found = get_version(&store, "k", Some(written.version)).await;
         assert_eq!(found.unwrap(), bytes);
     }
     assert_eq!(get(&store, "k").await.unwrap(), b"new!");
 }
 
 /// Takes rows of a key away, as a holder of their epoch does.
-async fn forget(twin: &Twin, heads: &[Head]) {
+async fn discard_records(drive: &MemoryDrive, headers: &[RecordHeader]) {
     let gone = Discard {
         fence: Fence {
             slot: slot_of("k"),
-            epoch: heads[0].order.epoch,
+            epoch: headers[0].seq.epoch,
         },
-        register: register("k"),
-        rows: heads.iter().map(|head| (head.born, head.order)).collect(),
+        record_key: record_key("k"),
+        records: headers
+            .iter()
+            .map(|header| (header.created_seq, header.seq))
+            .collect(),
         keep: [].into(),
     };
-    twin.discard(gone).await.unwrap();
+    drive.discard(gone).await.unwrap();
 }
 
 /// A drive that lost a part of its index may show again what was collected long ago, and have no
 /// more of it than the head. Fails if that is called lost: nothing would be healed ever after.
 #[tokio::test(start_paused = true)]
-async fn a_tombstone_of_which_only_the_head_is_left_is_collected() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn header_only_tombstone_is_collected() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     put(&store, "k", b"old!").await;
     delete(&store, "k").await.unwrap();
-    calm().await;
-    let head = heads(&rig.twins[3], "k").await[0];
-    for twin in &rig.twins[..3] {
-        forget(twin, &[head]).await;
+    quiesce().await;
+    let header = headers(&fixture.drives[3], "k").await[0];
+    for drive in &fixture.drives[..3] {
+        discard_records(drive, &[header]).await;
     }
-    assert!(rig.twins[3].flip_row(&register("k"), head.born, head.order));
-    let store = rig.store(2);
-    assert_eq!(walk(&store, Depth::Rows).await.lost, 0);
-    assert!(walk(&store, Depth::Rows).await.is_healed());
-    for twin in &rig.twins {
-        assert_eq!(heads(twin, "k").await, []);
+    assert!(fixture.drives[3].corrupt_log_record(&record_key("k"), header.created_seq, header.seq));
+    let store = fixture.store(2);
+    assert_eq!(run_scan(&store, HealDepth::Records).await.lost, 0);
+    assert!(run_scan(&store, HealDepth::Records).await.is_healed());
+    for drive in &fixture.drives {
+        assert_eq!(headers(drive, "k").await, []);
     }
 }
 
 /// A drive that goes offline while a tombstone is collected keeps it, and what it took away. Fails if the
 /// tombstone is void because its row is damaged: the object would be back.
 #[tokio::test(start_paused = true)]
-async fn what_was_collected_but_for_a_damaged_tombstone_stays_deleted() {
-    let rig = Rig::new(1, 2);
-    let store = rig.store(1);
+async fn object_stays_deleted_when_last_tombstone_is_corrupt() {
+    let fixture = Fixture::new(1, 2);
+    let store = fixture.store(1);
     put(&store, "k", b"old!").await;
-    calm().await;
+    quiesce().await;
     delete(&store, "k").await.unwrap();
-    let held = heads(&rig.twins[2], "k").await;
-    assert_eq!(held.len(), 2, "not settled yet");
-    for twin in &rig.twins[..2] {
-        forget(twin, &held).await;
+    let stored = headers(&fixture.drives[2], "k").await;
+    assert_eq!(stored.len(), 2, "not settled yet");
+    for drive in &fixture.drives[..2] {
+        discard_records(drive, &stored).await;
     }
-    let tombstone = held[0];
-    assert!(rig.twins[2].flip_row(&register("k"), tombstone.born, tombstone.order));
-    let store = rig.store(2);
+    let tombstone = stored[0];
+    assert!(fixture.drives[2].corrupt_log_record(
+        &record_key("k"),
+        tombstone.created_seq,
+        tombstone.seq
+    ));
+    let store = fixture.store(2);
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
-    walk(&store, Depth::Rows).await;
-    assert!(walk(&store, Depth::Rows).await.is_healed());
+    run_scan(&store, HealDepth::Records).await;
+    assert!(run_scan(&store, HealDepth::Records).await.is_healed());
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }
 
 /// Fails if the tombstone that one drive keeps voids the next version, which does not name it; or is voided by that, and
 /// leaves what it took away.
 #[tokio::test(start_paused = true)]
-async fn a_collection_that_misses_a_drive_loses_nothing_and_brings_nothing_back() {
+async fn partial_tombstone_collection_loses_and_resurrects_nothing() {
     let write = async |store: &Store, bytes: &[u8]| {
-        let put = Put {
+        let put = PutParams {
             versioning: Versioning::Enabled,
-            ..put_of(bytes.len())
+            ..put_params(bytes.len())
         };
         try_put(store, "k", &put, bytes).await.unwrap().version
     };
-    for is_settled in [true, false] {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
+    for is_marked in [true, false] {
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
         write(&store, b"first").await;
         let gone = Some(write(&store, b"second").await);
-        calm().await;
+        quiesce().await;
         let deleted = delete_version(&store, "k", Versioning::Enabled, gone).await;
         deleted.unwrap();
-        if is_settled {
-            calm().await;
+        if is_marked {
+            quiesce().await;
         }
         drop(store);
-        let store = rig.store(2);
-        rig.twins[0].fail(Fault::DiscardError);
-        walk(&store, Depth::Rows).await;
-        rig.twins[0].mend(Fault::DiscardError);
-        rig.twins[0].fail(Fault::Offline);
+        let store = fixture.store(2);
+        fixture.drives[0].inject_fault(Fault::DiscardError);
+        run_scan(&store, HealDepth::Records).await;
+        fixture.drives[0].clear_fault(Fault::DiscardError);
+        fixture.drives[0].inject_fault(Fault::Offline);
         write(&store, b"third").await;
-        if !is_settled {
-            calm().await;
+        if !is_marked {
+            quiesce().await;
         }
         drop(store);
-        rig.twins[0].mend(Fault::Offline);
-        rig.twins[3].fail(Fault::Offline);
-        let store = rig.store(3);
-        walk(&store, Depth::Rows).await;
-        assert_eq!(
-            get(&store, "k").await,
-            Ok(b"third".to_vec()),
-            "{is_settled}"
-        );
-        let back = version(&store, "k", gone).await;
-        assert_eq!(back, Err(Error::NoSuchVersion), "{is_settled}");
+        fixture.drives[0].clear_fault(Fault::Offline);
+        fixture.drives[3].inject_fault(Fault::Offline);
+        let store = fixture.store(3);
+        run_scan(&store, HealDepth::Records).await;
+        assert_eq!(get(&store, "k").await, Ok(b"third".to_vec()), "{is_marked}");
+        let reread = get_version(&store, "k", gone).await;
+        assert_eq!(reread, Err(Error::NoSuchVersion), "{is_marked}");
     }
 }
 
 /// Fails if a recount calls a key clean, and so settles all that drives have of it, while the put lies before the tombstone.
 #[tokio::test(start_paused = true)]
-async fn a_put_that_a_delete_overtook_is_taken_away_before_a_key_is_clean() {
-    let rig = Rig::new(2, 2);
-    put(&rig.store(1), "k", b"old").await;
-    calm().await;
-    let (dying, _) = mortal(&rig, 2, 1, &[]);
-    assert!(try_put(&dying, "k", &put_of(4), b"late").await.is_err());
-    let (store, twin) = (rig.store(3), &rig.twins[0]);
-    twin.fail(Fault::Offline);
+async fn key_is_not_clean_until_superseded_put_is_discarded() {
+    let fixture = Fixture::new(2, 2);
+    put(&fixture.store(1), "k", b"old").await;
+    quiesce().await;
+    let (crashing, _) = crashing_store(&fixture, 2, 1, &[]);
+    assert!(
+        try_put(&crashing, "k", &put_params(4), b"late")
+            .await
+            .is_err()
+    );
+    let (store, drive) = (fixture.store(3), &fixture.drives[0]);
+    drive.inject_fault(Fault::Offline);
     delete(&store, "k").await.unwrap();
-    twin.mend(Fault::Offline);
-    twin.fail(Fault::DiscardError);
-    assert_eq!(walk(&store, Depth::Rows).await.unhealed, 1);
-    twin.mend(Fault::DiscardError);
-    assert_eq!(walk(&store, Depth::Rows).await.unhealed, 0);
+    drive.clear_fault(Fault::Offline);
+    drive.inject_fault(Fault::DiscardError);
+    assert_eq!(run_scan(&store, HealDepth::Records).await.unhealed, 1);
+    drive.clear_fault(Fault::DiscardError);
+    assert_eq!(run_scan(&store, HealDepth::Records).await.unhealed, 0);
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }

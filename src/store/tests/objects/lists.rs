@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use drive::Fault;
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
-use store::{ListRequest, Listed, Store};
+use store::{ListItem, ListRequest, Store};
 
-use crate::rig::{Rig, delete, in_paused_time, list_of, put};
+use crate::fixture::{Fixture, delete, in_paused_time, list_request, put};
 
 type Model = BTreeMap<String, u64>;
 
@@ -19,9 +19,10 @@ fn expected(model: &Model, request: &ListRequest) -> (Vec<(String, Option<u64>)>
         let Some(rest) = key.strip_prefix(&request.prefix) else {
             continue;
         };
-        let cut = request.delimiter.as_ref();
-        let cut = cut.and_then(|delimiter| Some(rest.find(delimiter.as_str())? + delimiter.len()));
-        let entry = match cut {
+        let prefix_end = request.delimiter.as_ref();
+        let prefix_end =
+            prefix_end.and_then(|delimiter| Some(rest.find(delimiter.as_str())? + delimiter.len()));
+        let entry = match prefix_end {
             Some(end) => (key[..request.prefix.len() + end].to_owned(), None),
             None => (key.clone(), Some(*size)),
         };
@@ -29,16 +30,16 @@ fn expected(model: &Model, request: &ListRequest) -> (Vec<(String, Option<u64>)>
             entries.push(entry);
         }
     }
-    let truncated = entries.len() > request.entries_max && request.entries_max > 0;
-    entries.truncate(request.entries_max);
+    let truncated = entries.len() > request.max_entries && request.max_entries > 0;
+    entries.truncate(request.max_entries);
     (entries, truncated)
 }
 
 async fn check(store: &Store, model: &Model, request: &ListRequest) {
     let page = store.list(request).await.unwrap();
     let entries = page.entries.iter().map(|entry| match entry {
-        Listed::Key(name, head) => (name.clone(), Some(head.size)),
-        Listed::Prefix(name) => (name.clone(), None),
+        ListItem::Key(name, header) => (name.clone(), Some(header.size)),
+        ListItem::Prefix(name) => (name.clone(), None),
     });
     let got = (entries.collect::<Vec<_>>(), page.truncated);
     assert_eq!(got, expected(model, request), "{request:?}");
@@ -61,8 +62,8 @@ enum Step {
     Put(String, usize),
     Delete(String),
     /// One drive fails and the one that was away comes back.
-    Away(usize),
-    Calm,
+    Offline(usize),
+    Quiesce,
 }
 
 fn names() -> impl Strategy<Value = String> {
@@ -86,8 +87,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         6 => (names(), 0..40usize).prop_map(|(name, size)| Step::Put(name, size)),
         3 => names().prop_map(Step::Delete),
-        1 => (0..4usize).prop_map(Step::Away),
-        1 => any::<()>().prop_map(|()| Step::Calm),
+        1 => (0..4usize).prop_map(Step::Offline),
+        1 => any::<()>().prop_map(|()| Step::Quiesce),
     ];
     collection::vec(step, 1..60)
 }
@@ -100,15 +101,15 @@ fn requests() -> impl Strategy<Value = ListRequest> {
         delimiter,
         0..12usize,
     )
-        .prop_map(|(prefix, after, delimiter, entries_max)| ListRequest {
+        .prop_map(|(prefix, after, delimiter, max_entries)| ListRequest {
             after,
-            ..list_of(&prefix.unwrap_or_default(), delimiter, entries_max)
+            ..list_request(&prefix.unwrap_or_default(), delimiter, max_entries)
         })
 }
 
-async fn play(steps: Vec<Step>, requests: Vec<ListRequest>) {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn run_case(steps: Vec<Step>, requests: Vec<ListRequest>) {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     let mut model = Model::new();
     for step in steps {
         match step {
@@ -120,18 +121,21 @@ async fn play(steps: Vec<Step>, requests: Vec<ListRequest>) {
                 delete(&store, &name).await.unwrap();
                 model.remove(&name);
             }
-            Step::Away(place) => {
-                rig.twins.iter().for_each(|twin| twin.mend(Fault::Offline));
-                rig.twins[place].fail(Fault::Offline);
+            Step::Offline(drive_index) => {
+                fixture
+                    .drives
+                    .iter()
+                    .for_each(|drive| drive.clear_fault(Fault::Offline));
+                fixture.drives[drive_index].inject_fault(Fault::Offline);
             }
-            Step::Calm => crate::rig::calm().await,
+            Step::Quiesce => crate::fixture::quiesce().await,
         }
     }
     for request in requests {
         check(&store, &model, &request).await;
         let paged = ListRequest {
             after: None,
-            entries_max: request.entries_max.max(1),
+            max_entries: request.max_entries.max(1),
             ..request
         };
         check_pages(&store, &model, paged).await;
@@ -141,44 +145,48 @@ async fn play(steps: Vec<Step>, requests: Vec<ListRequest>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn a_list_shows_what_a_sorted_map_would(
+    fn listing_matches_model(
         steps in steps(),
         requests in collection::vec(requests(), 1..12),
     ) {
-        in_paused_time(play(steps, requests));
+        in_paused_time(run_case(steps, requests));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_fails_rather_than_show_less() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn listing_fails_without_read_quorum() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     put(&store, "k", b"x").await;
-    crate::rig::calm().await;
-    rig.twins[..2]
+    crate::fixture::quiesce().await;
+    fixture.drives[..2]
         .iter()
-        .for_each(|twin| twin.fail(Fault::Offline));
-    assert_eq!(crate::rig::names(&store).await, ["k"], "R = 2 answer");
-    rig.twins[2].fail(Fault::ReadError);
-    let failed = store.list(&list_of("", None, 9)).await;
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    assert_eq!(
+        crate::fixture::list_keys(&store).await,
+        ["k"],
+        "R = 2 answer"
+    );
+    fixture.drives[2].inject_fault(Fault::ReadError);
+    let failed = store.list(&list_request("", None, 9)).await;
     assert!(matches!(failed, Err(store::Error::Unavailable(_))));
 }
 
 /// Fails if a list takes the pages of an empty drive for those of the one with which it began.
 #[tokio::test(start_paused = true)]
-async fn a_drive_that_is_replaced_during_a_list_hides_nothing() {
-    let rig = Rig::new(1, 2);
-    let store = rig.store(1);
-    rig.twins[1].fail(Fault::Offline);
+async fn drive_replaced_during_listing_hides_no_key() {
+    let fixture = Fixture::new(1, 2);
+    let store = fixture.store(1);
+    fixture.drives[1].inject_fault(Fault::Offline);
     put(&store, "k", b"on two drives").await;
-    rig.twins[1].mend(Fault::Offline);
-    let request = list_of("", None, 10);
-    rig.twins[0].wipe();
-    rig.twins[0].fail(Fault::Stall);
+    fixture.drives[1].clear_fault(Fault::Offline);
+    let request = list_request("", None, 10);
+    fixture.drives[0].wipe();
+    fixture.drives[0].inject_fault(Fault::Stall);
     let replace = async {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        rig.twins[0].fail(Fault::Joining);
-        rig.twins[0].mend(Fault::Stall);
+        fixture.drives[0].inject_fault(Fault::Rebuilding);
+        fixture.drives[0].clear_fault(Fault::Stall);
     };
     let (page, ()) = tokio::join!(store.list(&request), replace);
     assert_eq!(page.unwrap().entries.len(), 1);

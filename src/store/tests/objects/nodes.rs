@@ -5,16 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drive::Fault;
-use store::{Depth, Error, Expect, ListRequest, Put, Store, Tags, Versioning, VersionsRequest};
+use store::{
+    Error, EtagPattern, HealDepth, ListRequest, Preconditions, PutParams, Store, Versioning,
+    VersionsRequest,
+};
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot, VersionId};
 
-use crate::recount::{sound, walk};
-use crate::rig::{
-    Pieces, Rig, bucket, calm, content, delete, delete_version, find, flip, get, identity, key,
-    list_of, names, put, put_new, put_of, slot_of, try_put, version,
+use crate::fixture::{
+    ChunkedBody, Fixture, bucket, content, delete, delete_version, find, flip_bit, get,
+    get_version, key, list_keys, list_request, put, put_if_absent, put_params, quiesce, record_id,
+    slot_of, try_put,
 };
-use crate::roads::{Fate, Roads};
+use crate::heal_scan::{run_scan, verified_drives};
+use crate::network::{Network, RequestOutcome};
 use crate::uploads::{abort, complete, create, part, parts, try_part, upload};
 
 const NODES: usize = 3;
@@ -22,17 +26,23 @@ const NODES: usize = 3;
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 struct Nodes {
-    rig: Rig,
-    roads: Arc<Roads>,
+    fixture: Fixture,
+    network: Arc<Network>,
     stores: Vec<Arc<Store>>,
 }
 
 impl Nodes {
     fn new(data: u8, parity: u8) -> Self {
-        let (rig, roads) = (Rig::new(data, parity), Roads::new());
-        let stores: Vec<_> = (0..NODES).map(|node| rig.join(roads.from(node))).collect();
-        roads.open(&stores);
-        let nodes = Self { rig, roads, stores };
+        let (fixture, network) = (Fixture::new(data, parity), Network::new());
+        let stores: Vec<_> = (0..NODES)
+            .map(|node| fixture.store_without_leases(network.transport(node)))
+            .collect();
+        network.connect(&stores);
+        let nodes = Self {
+            fixture,
+            network,
+            stores,
+        };
         for slot in (0..Slot::COUNT).map(Slot::new) {
             nodes.grant(slot, slot.index() % NODES, 1);
         }
@@ -46,14 +56,17 @@ impl Nodes {
     }
 
     /// Gives a slot to a node, and everybody hears of it at once.
-    fn grant(&self, slot: Slot, holder: usize, epoch: u64) {
-        (0..NODES).for_each(|node| self.roads.tell(node, slot, holder, epoch));
+    fn grant(&self, slot: Slot, leaseholder: usize, epoch: u64) {
+        (0..NODES).for_each(|node| self.network.apply_grant(node, slot, leaseholder, epoch));
     }
 
     /// The holder of a key, and another node.
-    fn holder_and_other(&self, name: &str) -> (&Arc<Store>, &Arc<Store>) {
-        let holder = slot_of(name).index() % NODES;
-        (&self.stores[holder], &self.stores[(holder + 1) % NODES])
+    fn leaseholder_and_other(&self, name: &str) -> (&Arc<Store>, &Arc<Store>) {
+        let leaseholder = slot_of(name).index() % NODES;
+        (
+            &self.stores[leaseholder],
+            &self.stores[(leaseholder + 1) % NODES],
+        )
     }
 }
 
@@ -64,7 +77,7 @@ fn pairs(stores: &[Arc<Store>]) -> impl Iterator<Item = (&Store, &Store)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_node_writes_every_node_reads_lists_and_deletes() {
+async fn object_written_through_one_node_is_visible_through_all() {
     let nodes = Nodes::new(2, 2);
     for size in [0, 3, 100 << 10, 300 << 10, (2 << 20) + 5] {
         for (number, (one, next)) in pairs(&nodes.stores).enumerate() {
@@ -72,15 +85,15 @@ async fn what_one_node_writes_every_node_reads_lists_and_deletes() {
                 let bytes = content(size, number as u64);
                 put(one, name, &bytes).await;
                 assert!(get(next, name).await == Ok(bytes), "{name} {size}");
-                let new = put_new(next, name, b"new").await;
+                let new = put_if_absent(next, name, b"new").await;
                 assert_eq!(new, Err(Error::PreconditionFailed));
             }
-            assert_eq!(names(next).await, NAMES);
+            assert_eq!(list_keys(next).await, NAMES);
             for name in NAMES {
                 delete(next, name).await.unwrap();
                 assert_eq!(get(one, name).await, Err(Error::NoSuchKey));
             }
-            assert!(names(one).await.is_empty());
+            assert!(list_keys(one).await.is_empty());
         }
     }
 }
@@ -88,17 +101,19 @@ async fn what_one_node_writes_every_node_reads_lists_and_deletes() {
 #[tokio::test(start_paused = true)]
 async fn versions_and_tags_are_the_same_through_every_node() {
     let nodes = Nodes::new(2, 1);
-    let versioned = Put {
+    let versioned = PutParams {
         versioning: Versioning::Enabled,
-        ..put_of(1)
+        ..put_params(1)
     };
     for name in NAMES {
-        let mut made = Vec::new();
+        let mut created = Vec::new();
         for (number, (one, next)) in pairs(&nodes.stores).enumerate() {
             let bytes = [u8::try_from(number).unwrap()];
             let written = try_put(one, name, &versioned, &bytes).await.unwrap();
             assert_eq!(
-                version(next, name, Some(written.version)).await.unwrap(),
+                get_version(next, name, Some(written.version))
+                    .await
+                    .unwrap(),
                 bytes
             );
             let tags = vec![("tag".to_owned(), number.to_string())];
@@ -106,8 +121,8 @@ async fn versions_and_tags_are_the_same_through_every_node() {
                 .set_tags(bucket(), &key(name), None, tags.clone())
                 .await;
             assert_eq!(tagged, Ok(written.version));
-            assert_eq!(find(one, name).await.unwrap().properties.tags, tags);
-            made.push(written.version);
+            assert_eq!(find(one, name).await.unwrap().metadata.tags, tags);
+            created.push(written.version);
         }
         for (one, next) in pairs(&nodes.stores) {
             let marker = delete_version(one, name, Versioning::Enabled, None)
@@ -123,35 +138,37 @@ async fn versions_and_tags_are_the_same_through_every_node() {
             let request = VersionsRequest {
                 keys: ListRequest {
                     prefix: name.to_owned(),
-                    ..list_of("", None, 10)
+                    ..list_request("", None, 10)
                 },
                 after_version: None,
             };
             let listed = one.list_versions(&request).await.unwrap();
-            assert_eq!(listed.entries.len(), made.len());
+            assert_eq!(listed.entries.len(), created.len());
         }
-        let missing = version(&nodes.stores[0], name, Some(VersionId::Null)).await;
+        let missing = get_version(&nodes.stores[0], name, Some(VersionId::Null)).await;
         assert_eq!(missing, Err(Error::NoSuchVersion));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_goes_on_through_whatever_node() {
+async fn multipart_upload_continues_through_any_node() {
     let nodes = Nodes::new(2, 2);
     let [one, two, three] = [0, 1, 2].map(|node| &*nodes.stores[node]);
     for name in NAMES {
         let id = create(one, name).await.unwrap();
         assert!(upload(three, name, id).await.is_ok());
-        let named = vec![
+        let selected = vec![
             part(two, name, id, 1, &content(300 << 10, 1)).await,
             part(three, name, id, 2, &content(70, 2)).await,
         ];
-        assert_eq!(parts(one, name, id).await, Ok(named.clone()));
-        let written = complete(three, name, id, named.clone()).await.unwrap();
-        let whole = [content(300 << 10, 1), content(70, 2)].concat();
-        assert!(get(two, name).await == Ok(whole));
+        assert_eq!(parts(one, name, id).await, Ok(selected.clone()));
+        let written = complete(three, name, id, selected.clone()).await.unwrap();
+        let expected = [content(300 << 10, 1), content(70, 2)].concat();
+        assert!(get(two, name).await == Ok(expected));
         let (key, now) = (key(name), crate::uploads::now());
-        let again = two.completed(bucket(), &key, id, written.etag, now).await;
+        let again = two
+            .find_completed_upload(bucket(), &key, id, written.etag, now)
+            .await;
         assert_eq!(again, Ok(written));
         let late = try_part(one, name, id, 3, b"late").await;
         assert_eq!(late, Err(Error::NoSuchUpload));
@@ -164,14 +181,14 @@ async fn an_upload_goes_on_through_whatever_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_conditional_writes_through_different_nodes_exactly_one_wins() {
+async fn exactly_one_conditional_write_wins_across_nodes() {
     let nodes = Nodes::new(2, 2);
     for name in NAMES {
         let mut seen = None;
         for round in 0..3 {
-            let expect = match seen.take() {
-                None => Expect::NoneMatch(Tags::Any),
-                Some(etag) => Expect::Match(Tags::OneOf(vec![etag])),
+            let preconditions = match seen.take() {
+                None => Preconditions::IfNoneMatch(EtagPattern::Any),
+                Some(etag) => Preconditions::IfMatch(EtagPattern::OneOf(vec![etag])),
             };
             let writers: Vec<_> = (1..=9u8)
                 .map(|writer| {
@@ -179,16 +196,16 @@ async fn of_conditional_writes_through_different_nodes_exactly_one_wins() {
                     let len = if writer % 2 == 0 { 100 } else { 200 << 10 };
                     // The same bytes again would have the tag that the others expect.
                     let bytes = vec![writer; len + round];
-                    let put = Put {
-                        expect: expect.clone(),
-                        ..put_of(bytes.len())
+                    let put = PutParams {
+                        preconditions: preconditions.clone(),
+                        ..put_params(bytes.len())
                     };
                     tokio::spawn(async move { try_put(&store, name, &put, &bytes).await })
                 })
                 .collect();
             let mut winners = Vec::new();
-            for (writer, done) in (1..=9u8).zip(writers) {
-                match done.await.unwrap() {
+            for (writer, task) in (1..=9u8).zip(writers) {
+                match task.await.unwrap() {
                     Ok(written) => winners.push((writer, written.etag.to_string())),
                     Err(error) => assert_eq!(error, Error::PreconditionFailed),
                 }
@@ -204,99 +221,114 @@ async fn of_conditional_writes_through_different_nodes_exactly_one_wins() {
 
 /// Rule 9. Fails if what may have been done is done again: it could replace what came in between.
 #[tokio::test(start_paused = true)]
-async fn an_errand_goes_again_only_if_nothing_was_ordered() {
+async fn forwarded_request_is_retried_only_if_not_executed() {
     let nodes = Nodes::new(2, 2);
-    let (holder, other) = nodes.holder_and_other("a");
+    let (leaseholder, other) = nodes.leaseholder_and_other("a");
     let sent = Arc::new(AtomicU64::new(0));
-    let counted = |fate: fn(u64) -> Fate| {
+    let counted = |outcome: fn(u64) -> RequestOutcome| {
         let sent = Arc::clone(&sent);
         sent.store(0, Ordering::SeqCst);
-        move || fate(sent.fetch_add(1, Ordering::SeqCst))
+        move || outcome(sent.fetch_add(1, Ordering::SeqCst))
     };
-    nodes.roads.errands_end(counted(|before| match before {
-        0..20 => Fate::Refused,
-        _ => Fate::Done,
+    nodes.network.set_outcomes(counted(|before| match before {
+        0..20 => RequestOutcome::Rejected,
+        _ => RequestOutcome::Delivered,
     }));
     put(other, "a", b"1").await;
     assert_eq!(
-        (get(holder, "a").await.unwrap(), sent.load(Ordering::SeqCst)),
+        (
+            get(leaseholder, "a").await.unwrap(),
+            sent.load(Ordering::SeqCst)
+        ),
         (b"1".into(), 21)
     );
-    nodes.roads.errands_end(counted(|_| Fate::Unheard));
-    let told = try_put(other, "a", &put_of(1), b"2").await;
-    assert!(matches!(told, Err(Error::Unavailable(_))), "{told:?}");
+    nodes
+        .network
+        .set_outcomes(counted(|_| RequestOutcome::ResponseLost));
+    let result = try_put(other, "a", &put_params(1), b"2").await;
+    assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
     assert_eq!(
-        (get(holder, "a").await.unwrap(), sent.load(Ordering::SeqCst)),
+        (
+            get(leaseholder, "a").await.unwrap(),
+            sent.load(Ordering::SeqCst)
+        ),
         (b"2".into(), 1)
     );
-    nodes.roads.errands_end(counted(|_| Fate::Refused));
-    let began = Instant::now();
-    let told = delete(other, "a").await;
-    assert!(matches!(told, Err(Error::Unavailable(_))), "{told:?}");
+    nodes
+        .network
+        .set_outcomes(counted(|_| RequestOutcome::Rejected));
+    let started = Instant::now();
+    let result = delete(other, "a").await;
+    assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
     assert!(
-        (5..6).contains(&began.elapsed().as_secs()),
+        (5..6).contains(&started.elapsed().as_secs()),
         "it does not wait for ever"
     );
     assert_eq!(get(other, "a").await.unwrap(), b"2", "reads need no holder");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_lost_a_slot_or_gets_it_meanwhile_finds_the_way_all_the_same() {
+async fn requests_are_rerouted_when_lease_is_lost_or_gained() {
     let nodes = Nodes::new(2, 2);
     let slot = slot_of("a");
-    let at = slot.index() % NODES;
-    let (holder, next) = (&nodes.stores[at], (at + 1) % NODES);
-    put(holder, "a", b"1").await;
+    let owner = slot.index() % NODES;
+    let (leaseholder, next) = (&nodes.stores[owner], (owner + 1) % NODES);
+    put(leaseholder, "a", b"1").await;
     // Its drives know of the new holder before it does itself.
-    (0..NODES).for_each(|node| nodes.roads.give(node, slot, next, 2));
-    nodes.roads.tell(next, slot, next, 2);
-    put_new(&nodes.stores[next], "a", b"2").await.unwrap_err();
-    assert!(holder.holds(slot));
+    (0..NODES).for_each(|node| nodes.network.set_route(node, slot, next, 2));
+    nodes.network.apply_grant(next, slot, next, 2);
+    put_if_absent(&nodes.stores[next], "a", b"2")
+        .await
+        .unwrap_err();
+    assert!(leaseholder.holds_lease(slot));
     assert_eq!(
-        put_new(holder, "a", b"3").await,
+        put_if_absent(leaseholder, "a", b"3").await,
         Err(Error::PreconditionFailed)
     );
-    assert!(!holder.holds(slot), "deposed");
+    assert!(!leaseholder.holds_lease(slot), "deposed");
     // The same grant again is none: its orders were issued.
-    nodes.roads.tell(at, slot, at, 1);
-    assert!(!holder.holds(slot));
+    nodes.network.apply_grant(owner, slot, owner, 1);
+    assert!(!leaseholder.holds_lease(slot));
     // Back again: the ledger knows it, and the process a second later.
-    (0..NODES).for_each(|node| nodes.roads.give(node, slot, at, 3));
-    nodes.roads.tell(next, slot, at, 3);
-    let task = (Arc::clone(holder), Arc::clone(&nodes.stores[next]));
+    (0..NODES).for_each(|node| nodes.network.set_route(node, slot, owner, 3));
+    nodes.network.apply_grant(next, slot, owner, 3);
+    let task = (Arc::clone(leaseholder), Arc::clone(&nodes.stores[next]));
     let writing = tokio::spawn(async move {
         put(&task.0, "a", b"4").await;
         put(&task.1, "a", b"5").await;
     });
     sleep(Duration::from_secs(1)).await;
-    nodes.roads.tell(at, slot, at, 3);
+    nodes.network.apply_grant(owner, slot, owner, 3);
     writing.await.unwrap();
-    assert_eq!(get(holder, "a").await.unwrap(), b"5");
-    let order = find(holder, "a").await.unwrap().head.order;
-    assert_eq!(order.epoch, Epoch::new(0, 3));
+    assert_eq!(get(leaseholder, "a").await.unwrap(), b"5");
+    let seq = find(leaseholder, "a").await.unwrap().header.seq;
+    assert_eq!(seq.epoch, Epoch::new(0, 3));
 }
 
 /// A row that is on too few drives to be committed, and on one that a reader meets.
 #[tokio::test(start_paused = true)]
-async fn a_reader_in_doubt_asks_the_holder_wherever_it_is() {
+async fn inconclusive_read_is_forwarded_to_leaseholder() {
     for name in NAMES {
         let nodes = Nodes::new(2, 2);
         let slot = slot_of(name);
-        let at = slot.index() % NODES;
-        put(&nodes.stores[at], name, b"old").await;
-        calm().await;
-        let others = &nodes.rig.twins[1..];
-        others.iter().for_each(|twin| twin.fail(Fault::LateCommits));
-        let store = Arc::clone(&nodes.stores[at]);
-        let writing = tokio::spawn(async move { try_put(&store, name, &put_of(3), b"new").await });
+        let owner = slot.index() % NODES;
+        put(&nodes.stores[owner], name, b"old").await;
+        quiesce().await;
+        let others = &nodes.fixture.drives[1..];
+        others
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::LateCommits));
+        let store = Arc::clone(&nodes.stores[owner]);
+        let writing =
+            tokio::spawn(async move { try_put(&store, name, &put_params(3), b"new").await });
         sleep(Duration::from_secs(1)).await;
         // Another one has the slot by now, and the rest of that write never arrives.
-        nodes.grant(slot, (at + 1) % NODES, 2);
+        nodes.grant(slot, (owner + 1) % NODES, 2);
         for reader in &nodes.stores {
             assert_eq!(get(reader, name).await.unwrap(), b"old");
-            assert_eq!(names(reader).await, [name]);
+            assert_eq!(list_keys(reader).await, [name]);
             let request = VersionsRequest {
-                keys: list_of("", None, 10),
+                keys: list_request("", None, 10),
                 after_version: None,
             };
             assert_eq!(
@@ -304,121 +336,135 @@ async fn a_reader_in_doubt_asks_the_holder_wherever_it_is() {
                 1
             );
         }
-        others.iter().for_each(|twin| twin.mend(Fault::LateCommits));
+        others
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::LateCommits));
         assert!(writing.await.unwrap().is_err());
-        assert_eq!(get(&nodes.stores[at], name).await.unwrap(), b"old");
+        assert_eq!(get(&nodes.stores[owner], name).await.unwrap(), b"old");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_reader_finds_damaged_its_holder_heals() {
+async fn leaseholder_heals_corruption_found_by_other_node() {
     let nodes = Nodes::new(2, 2);
     for name in NAMES {
-        let (holder, other) = nodes.holder_and_other(name);
+        let (leaseholder, other) = nodes.leaseholder_and_other(name);
         put(other, name, &content(300 << 10, 1)).await;
-        calm().await;
-        let it = identity(other, name).await;
-        assert!((0..2).all(|place| flip(&nodes.rig.twins[place], name, it, 50)));
+        quiesce().await;
+        let id = record_id(other, name).await;
+        assert!((0..2).all(|drive_index| flip_bit(
+            &nodes.fixture.drives[drive_index],
+            name,
+            id,
+            50
+        )));
         get(other, name).await.unwrap();
-        assert_eq!((holder.hints(), other.hints()), (0, 1));
-        let before = holder.counters().repaired();
+        assert_eq!(
+            (leaseholder.heal_queue_len(), other.heal_queue_len()),
+            (0, 1)
+        );
+        let before = leaseholder.counters().repaired();
         // Not reached, it is not forgotten.
-        nodes.roads.errands_end(|| Fate::Refused);
+        nodes.network.set_outcomes(|| RequestOutcome::Rejected);
         assert!(other.heal_next().await.unwrap().is_err());
-        nodes.roads.errands_end(|| Fate::Done);
+        nodes.network.set_outcomes(|| RequestOutcome::Delivered);
         assert_eq!(other.heal_next().await.unwrap().unwrap().repaired, 2);
-        assert_eq!(other.hints(), 0);
-        assert_eq!(holder.counters().repaired(), before + 2);
+        assert_eq!(other.heal_queue_len(), 0);
+        assert_eq!(leaseholder.counters().repaired(), before + 2);
         delete(other, name).await.unwrap();
     }
 }
 
 /// Fails if what a holder knew to be lost is whole to the next one, whose recount reads no shard.
 #[tokio::test(start_paused = true)]
-async fn a_loss_follows_its_slot_to_the_next_holder() {
+async fn lost_version_is_reported_to_next_leaseholder() {
     let nodes = Nodes::new(2, 2);
-    let (holder, other) = nodes.holder_and_other("a");
-    put(holder, "a", &content(300 << 10, 1)).await;
-    calm().await;
-    let it = identity(holder, "a").await;
-    assert!((0..3).all(|place| flip(&nodes.rig.twins[place], "a", it, 50)));
-    assert_eq!(walk(holder, Depth::Shards).await.lost, 1);
+    let (leaseholder, other) = nodes.leaseholder_and_other("a");
+    put(leaseholder, "a", &content(300 << 10, 1)).await;
+    quiesce().await;
+    let id = record_id(leaseholder, "a").await;
+    assert!((0..3).all(|drive_index| flip_bit(&nodes.fixture.drives[drive_index], "a", id, 50)));
+    assert_eq!(run_scan(leaseholder, HealDepth::Shards).await.lost, 1);
     nodes.grant(slot_of("a"), (slot_of("a").index() + 1) % NODES, 2);
-    assert_eq!(walk(other, Depth::Rows).await.lost, 0, "it was not told");
-    holder.pass_on_unhealed();
-    nodes.roads.errands_end(|| Fate::Refused);
-    assert!(holder.heal_next().await.unwrap().is_err());
-    nodes.roads.errands_end(|| Fate::Done);
-    assert_eq!(holder.heal_next().await.unwrap().unwrap().lost, 1);
-    assert_eq!(walk(other, Depth::Rows).await.lost, 1);
-    holder.pass_on_unhealed();
-    assert_eq!(holder.hints(), 0, "it is told once");
+    assert_eq!(
+        run_scan(other, HealDepth::Records).await.lost,
+        0,
+        "it was not told"
+    );
+    leaseholder.queue_remote_unhealed();
+    nodes.network.set_outcomes(|| RequestOutcome::Rejected);
+    assert!(leaseholder.heal_next().await.unwrap().is_err());
+    nodes.network.set_outcomes(|| RequestOutcome::Delivered);
+    assert_eq!(leaseholder.heal_next().await.unwrap().unwrap().lost, 1);
+    assert_eq!(run_scan(other, HealDepth::Records).await.lost, 1);
+    leaseholder.queue_remote_unhealed();
+    assert_eq!(leaseholder.heal_queue_len(), 0, "it is told once");
 }
 
 /// Fails if a bad shard is forgotten because its drive was away when heal came.
 #[tokio::test(start_paused = true)]
-async fn a_bad_shard_waits_for_its_drive_to_return() {
-    for by_holder in [true, false] {
+async fn bad_shard_is_healed_after_its_drive_returns() {
+    for via_leaseholder in [true, false] {
         let nodes = Nodes::new(2, 2);
-        let (holder, other) = nodes.holder_and_other("a");
-        let reader = if by_holder { holder } else { other };
-        put(holder, "a", &content(300 << 10, 1)).await;
-        calm().await;
-        let it = identity(holder, "a").await;
-        let mut twins = nodes.rig.twins.iter();
+        let (leaseholder, other) = nodes.leaseholder_and_other("a");
+        let reader = if via_leaseholder { leaseholder } else { other };
+        put(leaseholder, "a", &content(300 << 10, 1)).await;
+        quiesce().await;
+        let id = record_id(leaseholder, "a").await;
+        let mut drives = nodes.fixture.drives.iter();
         let bad = loop {
-            let twin = twins.next().unwrap();
-            assert!(flip(twin, "a", it, 50));
+            let drive = drives.next().unwrap();
+            assert!(flip_bit(drive, "a", id, 50));
             get(reader, "a").await.unwrap();
-            if reader.hints() > 0 {
-                break twin;
+            if reader.heal_queue_len() > 0 {
+                break drive;
             }
-            assert!(flip(twin, "a", it, 50), "and back: it is not read");
+            assert!(flip_bit(drive, "a", id, 50), "and back: it is not read");
         };
-        bad.fail(Fault::Offline);
+        bad.inject_fault(Fault::Offline);
         assert_eq!(reader.heal_next().await.unwrap().unwrap().repaired, 0);
-        bad.mend(Fault::Offline);
-        walk(reader, Depth::Rows).await;
-        reader.pass_on_unhealed();
+        bad.clear_fault(Fault::Offline);
+        run_scan(reader, HealDepth::Records).await;
+        reader.queue_remote_unhealed();
         while reader.heal_next().await.is_some() {}
-        assert_eq!(holder.counters().repaired(), 1, "{by_holder}");
+        assert_eq!(leaseholder.counters().repaired(), 1, "{via_leaseholder}");
     }
 }
 
 /// Fails if a drive may vote before the holders of all slots have looked at it.
 #[tokio::test(start_paused = true)]
-async fn a_drive_is_rebuilt_by_all_nodes_together() {
+async fn rebuild_requires_heal_scans_of_all_nodes() {
     let nodes = Nodes::new(2, 2);
     for name in NAMES {
         put(&nodes.stores[0], name, &content(9_000, 1)).await;
     }
-    calm().await;
-    nodes.rig.twins[1].wipe();
-    nodes.rig.twins[1].fail(Fault::Joining);
-    let (mut registers, mut repaired) = (0, 0);
+    quiesce().await;
+    nodes.fixture.drives[1].wipe();
+    nodes.fixture.drives[1].inject_fault(Fault::Rebuilding);
+    let (mut keys, mut repaired) = (0, 0);
     for store in &nodes.stores {
-        assert!(store.sound().await.is_empty());
-        let found = walk(store, Depth::Rows).await;
-        assert!(found.complete && found.unhealed == 0, "{found:?}");
-        registers += found.registers;
-        repaired += found.repaired;
-        assert!(sound(store).await.is_empty(), "it saw a third");
+        assert!(store.verified_drives().await.is_empty());
+        let stats = run_scan(store, HealDepth::Records).await;
+        assert!(stats.complete && stats.unhealed == 0, "{stats:?}");
+        keys += stats.keys;
+        repaired += stats.repaired;
+        assert!(verified_drives(store).await.is_empty(), "it saw a third");
     }
-    assert_eq!((registers, repaired), (8, 8), "each by its holder");
-    let places = async |store: &Store| {
-        let seats = store.sound().await;
-        let places: Vec<usize> = seats.iter().map(|seat| seat.place).collect();
-        places
+    assert_eq!((keys, repaired), (8, 8), "each by its holder");
+    let drive_indices = async |store: &Store| {
+        let verified = store.verified_drives().await;
+        let drive_indices: Vec<usize> = verified.iter().map(|drive| drive.drive_index).collect();
+        drive_indices
     };
     for store in &nodes.stores {
-        assert_eq!(places(store).await, [0, 1, 2, 3]);
+        assert_eq!(drive_indices(store).await, [0, 1, 2, 3]);
     }
-    nodes.roads.errands_end(|| Fate::Unheard);
-    assert!(places(&nodes.stores[0]).await.is_empty());
-    nodes.roads.errands_end(|| Fate::Done);
-    nodes.rig.twins[1].wipe();
+    nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
+    assert!(drive_indices(&nodes.stores[0]).await.is_empty());
+    nodes.network.set_outcomes(|| RequestOutcome::Delivered);
+    nodes.fixture.drives[1].wipe();
     assert_eq!(
-        places(&nodes.stores[0]).await,
+        drive_indices(&nodes.stores[0]).await,
         [0, 2, 3],
         "it lost all that again"
     );
@@ -426,54 +472,57 @@ async fn a_drive_is_rebuilt_by_all_nodes_together() {
     nodes
         .stores
         .iter()
-        .for_each(|store| store.admit(0, 0, Epoch::new(0, 5)));
-    walk(&nodes.stores[0], Depth::Rows).await;
-    assert!(places(&nodes.stores[1]).await.is_empty());
+        .for_each(|store| store.admit_drive(0, 0, Epoch::new(0, 5)));
+    run_scan(&nodes.stores[0], HealDepth::Records).await;
+    assert!(drive_indices(&nodes.stores[1]).await.is_empty());
 }
 
 /// Fails if a lease is given up because a drive heard of an admission before its holder did.
 #[tokio::test(start_paused = true)]
-async fn a_drive_that_knows_more_of_the_ledger_costs_nobody_the_lease() {
+async fn lease_survives_when_drive_learns_of_admission_first() {
     let nodes = Nodes::new(2, 2);
-    let (holder, other) = nodes.holder_and_other("a");
+    let (leaseholder, other) = nodes.leaseholder_and_other("a");
     let admission = Epoch::new(0, 5);
-    for twin in &nodes.rig.twins {
-        other.shut_out_older(twin, admission).await.unwrap();
+    for drive in &nodes.fixture.drives {
+        other.fence_admitted_drive(drive, admission).await.unwrap();
     }
-    nodes.roads.admit_unheard(admission);
+    nodes.network.set_pending_admission(admission);
     put(other, "a", b"1").await;
     assert_eq!(
-        put_new(holder, "a", b"2").await,
+        put_if_absent(leaseholder, "a", b"2").await,
         Err(Error::PreconditionFailed)
     );
-    assert!(holder.holds(slot_of("a")));
+    assert!(leaseholder.holds_lease(slot_of("a")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_is_drained_when_nobody_writes_into_it_through_any_node() {
+async fn drain_waits_for_writes_on_all_nodes() {
     let nodes = Nodes::new(2, 2);
     let store = Arc::clone(&nodes.stores[1]);
     let writing = tokio::spawn(async move {
-        let _pass = store.enter(bucket());
-        let mut body = Pieces::stalling(&[7; 300_000], 100_000);
-        let (key, put) = (key("a"), put_of(300_000));
+        let _guard = store.start_bucket_write(bucket());
+        let mut body = ChunkedBody::stalling(&[7; 300_000], 100_000);
+        let (key, put) = (key("a"), put_params(300_000));
         let put = store.put(bucket(), &key, &put, &mut body);
         tokio::time::timeout(Duration::from_secs(5), put)
             .await
             .is_err()
     });
     sleep(Duration::from_secs(1)).await;
-    let began = Instant::now();
+    let started = Instant::now();
     assert_eq!(nodes.stores[0].drain(bucket()).await, Ok(()));
-    assert_eq!(began.elapsed().as_secs(), 4);
+    assert_eq!(started.elapsed().as_secs(), 4);
     assert!(writing.await.unwrap(), "it was cut off");
-    nodes.roads.errands_end(|| Fate::Unheard);
-    let unsure = nodes.stores[0].drain(bucket()).await;
-    assert!(matches!(unsure, Err(Error::Unavailable(_))), "{unsure:?}");
-    nodes.roads.errands_end(|| Fate::Done);
+    nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
+    let unconfirmed = nodes.stores[0].drain(bucket()).await;
+    assert!(
+        matches!(unconfirmed, Err(Error::Unavailable(_))),
+        "{unconfirmed:?}"
+    );
+    nodes.network.set_outcomes(|| RequestOutcome::Delivered);
     // Nobody has this slot: its last holder may still write.
-    nodes.roads.tell(0, Slot::new(0), 1, 2);
+    nodes.network.apply_grant(0, Slot::new(0), 1, 2);
     assert!(nodes.stores[0].drain(bucket()).await.is_err());
-    nodes.roads.tell(1, Slot::new(0), 1, 2);
+    nodes.network.apply_grant(1, Slot::new(0), 1, 2);
     assert_eq!(nodes.stores[0].drain(bucket()).await, Ok(()));
 }

@@ -2,55 +2,63 @@
 //! again what was taken away since.
 
 use drive::Fault;
-use store::{Depth, Error, Put, Store, Versioning};
+use store::{Error, HealDepth, PutParams, Store, Versioning};
 
-use crate::recount::{sound, walk};
-use crate::rig::{Rig, calm, delete_version, get, grant, heads, put_of, try_put, version};
+use crate::fixture::{
+    Fixture, delete_version, get, get_version, grant, headers, put_params, quiesce, try_put,
+};
+use crate::heal_scan::{run_scan, verified_drives};
 use crate::uploads::{complete, create, part};
 
 /// Deletes a version for good, and gives a drive back what it had before.
-async fn bring_back(rig: &Rig, store: &Store, delete: impl AsyncFnOnce()) {
-    calm().await;
-    rig.twins[2].fail(Fault::Lie);
+async fn delete_and_roll_back(fixture: &Fixture, store: &Store, delete: impl AsyncFnOnce()) {
+    quiesce().await;
+    fixture.drives[2].inject_fault(Fault::IgnoreSync);
     delete().await;
     grant(store, 2);
     for _ in 0..3 {
-        walk(store, Depth::Rows).await;
+        run_scan(store, HealDepth::Records).await;
     }
-    assert!(heads(&rig.twins[2], "k").await.len() <= 1, "collected");
-    rig.twins[2].fail(Fault::Joining);
-    rig.twins[2].crash();
-    rig.twins[2].mend(Fault::Lie);
+    assert!(
+        headers(&fixture.drives[2], "k").await.len() <= 1,
+        "collected"
+    );
+    fixture.drives[2].inject_fault(Fault::Rebuilding);
+    fixture.drives[2].crash();
+    fixture.drives[2].clear_fault(Fault::IgnoreSync);
 }
 
 /// The drive votes once nothing is left of it.
-async fn rebuild(rig: &Rig, store: &Store) {
-    rig.twins[2].fail(Fault::DiscardError);
-    assert!(!sound(store).await.contains(&2), "nothing is taken away");
-    rig.twins[2].mend(Fault::DiscardError);
-    walk(store, Depth::Rows).await;
-    assert!(sound(store).await.contains(&2));
-    rig.twins[2].mend(Fault::Joining);
+async fn rebuild(fixture: &Fixture, store: &Store) {
+    fixture.drives[2].inject_fault(Fault::DiscardError);
+    assert!(
+        !verified_drives(store).await.contains(&2),
+        "nothing is taken away"
+    );
+    fixture.drives[2].clear_fault(Fault::DiscardError);
+    run_scan(store, HealDepth::Records).await;
+    assert!(verified_drives(store).await.contains(&2));
+    fixture.drives[2].clear_fault(Fault::Rebuilding);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_does_not_come_back_with_a_drive() {
+async fn rolled_back_drive_does_not_resurrect_object() {
     for (data, parity) in [(1, 2), (2, 2)] {
-        let rig = Rig::new(data, parity);
-        let store = rig.store(1);
-        try_put(&store, "k", &put_of(4), b"old!").await.unwrap();
+        let fixture = Fixture::new(data, parity);
+        let store = fixture.store(1);
+        try_put(&store, "k", &put_params(4), b"old!").await.unwrap();
         let delete = async || {
             delete_version(&store, "k", Versioning::Off, None)
                 .await
                 .unwrap();
         };
-        bring_back(&rig, &store, delete).await;
+        delete_and_roll_back(&fixture, &store, delete).await;
         assert_eq!(
             get(&store, "k").await,
             Err(Error::NoSuchKey),
             "{data}+{parity}: joining"
         );
-        rebuild(&rig, &store).await;
+        rebuild(&fixture, &store).await;
         assert_eq!(
             get(&store, "k").await,
             Err(Error::NoSuchKey),
@@ -60,9 +68,9 @@ async fn what_was_deleted_does_not_come_back_with_a_drive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nor_an_object_of_parts() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn rolled_back_drive_does_not_resurrect_multipart_object() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     let id = create(&store, "k").await.unwrap();
     let parts = vec![part(&store, "k", id, 1, b"part").await];
     complete(&store, "k", id, parts).await.unwrap();
@@ -71,35 +79,35 @@ async fn nor_an_object_of_parts() {
             .await
             .unwrap();
     };
-    bring_back(&rig, &store, delete).await;
+    delete_and_roll_back(&fixture, &store, delete).await;
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "joining");
-    rebuild(&rig, &store).await;
+    rebuild(&fixture, &store).await;
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "voting");
 }
 
 /// The version after it names it as the one before.
 #[tokio::test(start_paused = true)]
-async fn nor_a_version_between_others() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
-    let put = Put {
+async fn rolled_back_drive_does_not_resurrect_older_version() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let put = PutParams {
         versioning: Versioning::Enabled,
-        ..put_of(4)
+        ..put_params(4)
     };
-    let gone = try_put(&store, "k", &put, b"old!").await.unwrap().version;
+    let deleted = try_put(&store, "k", &put, b"old!").await.unwrap().version;
     try_put(&store, "k", &put, b"new!").await.unwrap();
     let delete = async || {
-        let done = delete_version(&store, "k", Versioning::Enabled, Some(gone)).await;
-        done.unwrap();
+        let result = delete_version(&store, "k", Versioning::Enabled, Some(deleted)).await;
+        result.unwrap();
     };
-    bring_back(&rig, &store, delete).await;
+    delete_and_roll_back(&fixture, &store, delete).await;
     assert!(
-        version(&store, "k", Some(gone)).await == Err(Error::NoSuchVersion),
+        get_version(&store, "k", Some(deleted)).await == Err(Error::NoSuchVersion),
         "joining"
     );
-    rebuild(&rig, &store).await;
+    rebuild(&fixture, &store).await;
     assert!(
-        version(&store, "k", Some(gone)).await == Err(Error::NoSuchVersion),
+        get_version(&store, "k", Some(deleted)).await == Err(Error::NoSuchVersion),
         "voting"
     );
     assert_eq!(get(&store, "k").await.unwrap(), b"new!");

@@ -1,12 +1,12 @@
 //! Changes of tags: a new order of the same version and the same bytes.
 
 use drive::Fault;
-use store::{Depth, Error, Put, Store, Versioning};
-use types::{Head, VersionId};
+use store::{Error, HealDepth, PutParams, Store, Versioning};
+use types::{RecordHeader, VersionId};
 
-use crate::rig::{
-    Rig, bucket, calm, content, delete, delete_version, find, get, heads, key, put, put_of,
-    try_put, version,
+use crate::fixture::{
+    Fixture, bucket, content, delete, delete_version, find, get, get_version, headers, key, put,
+    put_params, quiesce, try_put,
 };
 
 const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
@@ -20,41 +20,41 @@ async fn tag(store: &Store, id: Option<VersionId>, value: &str) -> Result<Versio
 }
 
 async fn tags(store: &Store) -> Vec<(String, String)> {
-    find(store, "k").await.unwrap().properties.tags
+    find(store, "k").await.unwrap().metadata.tags
 }
 
-fn newest(rows: &[Head]) -> Head {
-    *rows.iter().max_by_key(|head| head.order).unwrap()
+fn newest(records: &[RecordHeader]) -> RecordHeader {
+    *records.iter().max_by_key(|header| header.seq).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn tags_change_and_nothing_else_does() {
+async fn tag_update_changes_only_tags() {
     for size in SIZES {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
         put(&store, "k", &content(size, 1)).await;
         let before = find(&store, "k").await.unwrap();
         for round in ["a", "b", "c"] {
             assert_eq!(tag(&store, None, round).await, Ok(VersionId::Null));
             assert_eq!(tags(&store).await, pairs(round));
-            calm().await;
+            quiesce().await;
         }
         let after = find(&store, "k").await.unwrap();
-        let (order, tags) = (after.head.order, after.properties.tags.clone());
-        assert!(order > before.head.order && tags == pairs("c"));
-        let same = Head {
-            order,
-            write_set: after.head.write_set,
-            ..before.head
+        let (seq, tags) = (after.header.seq, after.metadata.tags.clone());
+        assert!(seq > before.header.seq && tags == pairs("c"));
+        let same = RecordHeader {
+            seq,
+            write_set: after.header.write_set,
+            ..before.header
         };
-        assert_eq!(after.head, same);
-        assert_eq!(after.properties.user, before.properties.user);
+        assert_eq!(after.header, same);
+        assert_eq!(after.metadata.user, before.metadata.user);
         assert_eq!(get(&store, "k").await, Ok(content(size, 1)), "{size}");
-        for twin in &rig.twins {
-            let rows = heads(twin, "k").await;
-            assert_eq!(newest(&rows), after.head);
+        for drive in &fixture.drives {
+            let records = headers(drive, "k").await;
+            assert_eq!(newest(&records), after.header);
             // The last one is dropped with the next commit that the drive takes.
-            assert!(rows.len() <= 2, "older rows are dropped");
+            assert!(records.len() <= 2, "older rows are dropped");
         }
         delete(&store, "k").await.unwrap();
         assert_eq!(tag(&store, None, "d").await, Err(Error::NoSuchKey));
@@ -62,38 +62,42 @@ async fn tags_change_and_nothing_else_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drive_that_was_away_gets_the_tags_and_keeps_its_shard() {
+async fn drive_that_missed_tag_update_is_healed_and_keeps_its_shard() {
     for size in SIZES {
-        for away in 0..4 {
-            let rig = Rig::new(2, 2);
-            let store = rig.store(1);
+        for offline in 0..4 {
+            let fixture = Fixture::new(2, 2);
+            let store = fixture.store(1);
             put(&store, "k", &content(size, 1)).await;
-            calm().await;
-            rig.twins[away].fail(Fault::Offline);
+            quiesce().await;
+            fixture.drives[offline].inject_fault(Fault::Offline);
             tag(&store, None, "new").await.unwrap();
-            calm().await;
-            rig.twins[away].mend(Fault::Offline);
+            quiesce().await;
+            fixture.drives[offline].clear_fault(Fault::Offline);
             // Whoever reads, the drive that is behind shows nobody the old tags.
-            assert_eq!(tags(&rig.store(2)).await, pairs("new"), "{size} {away}");
-            let store = rig.store(3);
-            let healed = store
-                .heal(bucket(), &key("k"), Depth::Shards)
+            assert_eq!(
+                tags(&fixture.store(2)).await,
+                pairs("new"),
+                "{size} {offline}"
+            );
+            let store = fixture.store(3);
+            let report = store
+                .heal(bucket(), &key("k"), HealDepth::Shards)
                 .await
                 .unwrap();
-            assert!(healed.clean, "{size} {away}: {healed:?}");
-            calm().await;
-            let head = find(&store, "k").await.unwrap().head;
-            for twin in &rig.twins {
-                assert_eq!(newest(&heads(twin, "k").await), head);
+            assert!(report.clean, "{size} {offline}: {report:?}");
+            quiesce().await;
+            let header = find(&store, "k").await.unwrap().header;
+            for drive in &fixture.drives {
+                assert_eq!(newest(&headers(drive, "k").await), header);
             }
             // The shard of the drive that was away counts: two others go.
-            for other in (0..4).filter(|place| *place != away).take(2) {
-                rig.twins[other].fail(Fault::Offline);
+            for other in (0..4).filter(|drive_index| *drive_index != offline).take(2) {
+                fixture.drives[other].inject_fault(Fault::Offline);
             }
             assert_eq!(
                 get(&store, "k").await,
                 Ok(content(size, 1)),
-                "{size} {away}"
+                "{size} {offline}"
             );
             assert_eq!(tags(&store).await, pairs("new"));
         }
@@ -103,34 +107,34 @@ async fn a_drive_that_was_away_gets_the_tags_and_keeps_its_shard() {
 /// Written without one drive, and changed without another: the first one gets its shard before
 /// the change is ordered, since a commit that has begun must be able to end.
 #[tokio::test(start_paused = true)]
-async fn a_change_gives_a_drive_the_shard_that_it_lacks() {
+async fn tag_update_rebuilds_shard_needed_for_quorum() {
     for size in SIZES {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
-        rig.twins[3].fail(Fault::Offline);
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
+        fixture.drives[3].inject_fault(Fault::Offline);
         put(&store, "k", &content(size, 1)).await;
-        calm().await;
-        rig.twins[3].mend(Fault::Offline);
-        rig.twins[0].fail(Fault::Offline);
+        quiesce().await;
+        fixture.drives[3].clear_fault(Fault::Offline);
+        fixture.drives[0].inject_fault(Fault::Offline);
         assert_eq!(
             tag(&store, None, "new").await,
             Ok(VersionId::Null),
             "{size}"
         );
         assert_eq!(tags(&store).await, pairs("new"));
-        rig.twins[1].fail(Fault::Offline);
+        fixture.drives[1].inject_fault(Fault::Offline);
         assert_eq!(get(&store, "k").await, Ok(content(size, 1)), "{size}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn tags_change_while_as_many_drives_are_away_as_there_is_parity() {
+async fn tag_update_succeeds_with_m_drives_offline() {
     for size in SIZES {
-        let rig = Rig::new(3, 1);
-        let store = rig.store(1);
+        let fixture = Fixture::new(3, 1);
+        let store = fixture.store(1);
         put(&store, "k", &content(size, 1)).await;
-        calm().await;
-        rig.twins[1].fail(Fault::Offline);
+        quiesce().await;
+        fixture.drives[1].inject_fault(Fault::Offline);
         assert_eq!(tag(&store, None, "new").await, Ok(VersionId::Null));
         assert_eq!(tags(&store).await, pairs("new"));
         assert_eq!(get(&store, "k").await, Ok(content(size, 1)), "{size}");
@@ -138,19 +142,22 @@ async fn tags_change_while_as_many_drives_are_away_as_there_is_parity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_too_few_drives_tags_stay_and_nothing_hangs() {
+async fn tag_update_without_quorum_fails_and_does_not_block_key() {
     for size in SIZES {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
         put(&store, "k", &content(size, 1)).await;
-        calm().await;
-        for place in [1, 2] {
-            rig.twins[place].fail(Fault::Offline);
+        quiesce().await;
+        for drive_index in [1, 2] {
+            fixture.drives[drive_index].inject_fault(Fault::Offline);
         }
-        let refused = tag(&store, None, "new").await;
-        assert!(matches!(refused, Err(Error::Unavailable(_))), "{refused:?}");
-        for place in [1, 2] {
-            rig.twins[place].mend(Fault::Offline);
+        let rejected = tag(&store, None, "new").await;
+        assert!(
+            matches!(rejected, Err(Error::Unavailable(_))),
+            "{rejected:?}"
+        );
+        for drive_index in [1, 2] {
+            fixture.drives[drive_index].clear_fault(Fault::Offline);
         }
         assert_eq!(tags(&store).await, []);
         assert_eq!(tag(&store, None, "later").await, Ok(VersionId::Null));
@@ -158,13 +165,13 @@ async fn with_too_few_drives_tags_stay_and_nothing_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_version_has_its_own_tags_and_stays_where_it_was() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn tags_are_per_version_and_keep_version_order() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     put(&store, "k", b"null").await;
-    let versioned = Put {
+    let versioned = PutParams {
         versioning: Versioning::Enabled,
-        ..put_of(200 << 10)
+        ..put_params(200 << 10)
     };
     let bytes = content(200 << 10, 1);
     let first = try_put(&store, "k", &versioned, &bytes)
@@ -182,20 +189,20 @@ async fn each_version_has_its_own_tags_and_stays_where_it_was() {
     );
     assert_eq!(tags(&store).await, [], "the current one has none");
     assert_eq!(tag(&store, None, "cur").await, Ok(last));
-    let other = rig.store(2);
+    let other = fixture.store(2);
     for (id, value) in [(first, "one"), (VersionId::Null, "nil"), (last, "cur")] {
         let found = other.find(bucket(), &key("k"), Some(id)).await.unwrap();
-        assert_eq!(found.properties.tags, pairs(value));
+        assert_eq!(found.metadata.tags, pairs(value));
     }
-    assert_eq!(version(&other, "k", Some(first)).await, Ok(bytes));
+    assert_eq!(get_version(&other, "k", Some(first)).await, Ok(bytes));
     let marker = delete_version(&other, "k", Versioning::Enabled, None)
         .await
         .unwrap();
     for id in [None, marker.version] {
-        let refused = tag(&other, id, "x").await;
+        let rejected = tag(&other, id, "x").await;
         assert!(
-            matches!(refused, Err(Error::DeleteMarker { .. })),
-            "{refused:?}"
+            matches!(rejected, Err(Error::DeleteMarker { .. })),
+            "{rejected:?}"
         );
     }
     let gone = delete_version(&other, "k", Versioning::Enabled, Some(first)).await;
@@ -204,6 +211,6 @@ async fn each_version_has_its_own_tags_and_stays_where_it_was() {
         tag(&other, Some(first), "x").await,
         Err(Error::NoSuchVersion)
     );
-    let deposed = tag(&store, Some(last), "late").await;
-    assert!(matches!(deposed, Err(Error::Unavailable(_))), "{deposed:?}");
+    let fenced = tag(&store, Some(last), "late").await;
+    assert!(matches!(fenced, Err(Error::Unavailable(_))), "{fenced:?}");
 }

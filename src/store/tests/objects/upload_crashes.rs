@@ -5,36 +5,40 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, Fault, Identity, MetaWrite, Register, Reply, Rows,
-    RowsRequest, Scan, ScanPage, Settles, ShardReader, Stage, Status, Twin,
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
+    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
+    WatermarkUpdate,
 };
-use store::{Depth, Error, Nobody, Part, SetConfig, Store};
-use types::{DataId, Order};
+use store::{Error, HealDepth, NoPeers, Part, SetConfig, Store};
+use types::{DataId, SequenceNumber};
 
-use crate::recount::walk;
-use crate::rig::{Rig, bucket, calm, content, delete, deployment, get, grant, heads, key, put};
+use crate::fixture::{
+    Fixture, bucket, content, delete, deployment, get, grant, headers, key, put, quiesce,
+};
+use crate::heal_scan::run_scan;
 use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
 
 /// A drive that answers until so many writes were made on all drives together.
-struct Fused {
-    twin: Twin,
-    left: Arc<AtomicUsize>,
+struct CrashingDrive {
+    drive: MemoryDrive,
+    write_budget: Arc<AtomicUsize>,
     /// Commits that reach it after that: they were sent already.
-    late: AtomicUsize,
+    late_commits: AtomicUsize,
 }
 
-impl Fused {
-    fn burnt<T: Send + 'static>(&self) -> Option<Reply<T>> {
-        let gone = || drive::Error::Offline("the process ended".into());
-        (self.left.load(Ordering::Relaxed) == 0)
-            .then(|| Box::pin(std::future::ready(Err(gone()))) as Reply<T>)
+impl CrashingDrive {
+    fn crash_reply<T: Send + 'static>(&self) -> Option<DriveFuture<T>> {
+        let error = || drive::Error::Offline("the process ended".into());
+        (self.write_budget.load(Ordering::Relaxed) == 0)
+            .then(|| Box::pin(std::future::ready(Err(error()))) as DriveFuture<T>)
     }
 }
 
 /// Takes one away, if there is one.
-fn take(left: &AtomicUsize) -> bool {
-    let less = |left: usize| left.checked_sub(1);
-    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less)
+fn try_decrement(counter: &AtomicUsize) -> bool {
+    let decrement = |counter: usize| counter.checked_sub(1);
+    counter
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement)
         .is_ok()
 }
 
@@ -44,88 +48,92 @@ macro_rules! fused {
     };
 }
 
-impl Drive for Fused {
+impl Drive for CrashingDrive {
     fn identity(&self) -> Identity {
-        self.twin.identity()
+        self.drive.identity()
     }
     fn status(&self) -> Status {
-        self.twin.status()
+        self.drive.status()
     }
-    fn commit(&self, commit: Commit) -> Reply<Committed> {
-        if take(&self.left) || take(&self.late) {
-            return self.twin.commit(commit);
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        if try_decrement(&self.write_budget) || try_decrement(&self.late_commits) {
+            return self.drive.commit(commit);
         }
-        fused!(self, self.twin.commit(commit))
+        fused!(self, self.drive.commit(commit))
     }
-    fn rows(&self, request: RowsRequest) -> Reply<Rows> {
-        fused!(self, self.twin.rows(request))
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        fused!(self, self.drive.read_records(request))
     }
-    fn scan(&self, scan: Scan) -> Reply<ScanPage> {
-        fused!(self, self.twin.scan(scan))
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        fused!(self, self.drive.scan(scan))
     }
-    fn settle(&self, settles: Settles) {
-        if self.left.load(Ordering::Relaxed) > 0 {
-            self.twin.settle(settles);
+    fn mark_committed(&self, settles: WatermarkUpdate) {
+        if self.write_budget.load(Ordering::Relaxed) > 0 {
+            self.drive.mark_committed(settles);
         }
     }
-    fn discard(&self, discard: Discard) -> Reply<()> {
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
         fused!(self, {
-            take(&self.left);
-            self.twin.discard(discard)
+            try_decrement(&self.write_budget);
+            self.drive.discard(discard)
         })
     }
-    fn stage(&self, data: DataId, register: Arc<Register>) -> Reply<Box<dyn Stage>> {
-        fused!(self, self.twin.stage(data, register))
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        fused!(self, self.drive.stage(data, record_key))
     }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
-        self.twin.read_shards(files)
+        self.drive.read_shards(files)
     }
-    fn meta_write(&self, writes: Vec<MetaWrite>) -> Reply<()> {
-        fused!(self, self.twin.meta_write(writes))
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        fused!(self, self.drive.meta_write(writes))
     }
-    fn meta_scan(&self, prefix: Bytes) -> Reply<Vec<(Bytes, Bytes)>> {
-        fused!(self, self.twin.meta_scan(prefix))
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        fused!(self, self.drive.meta_scan(prefix))
     }
-    fn positions(&self) -> (u64, Vec<(u8, u64)>) {
-        self.twin.positions()
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        self.drive.log_positions()
     }
 }
 
 /// A process that ends after so many writes. One more commit reaches each of these drives.
-pub(crate) fn mortal(
-    rig: &Rig,
+pub(crate) fn crashing_store(
+    fixture: &Fixture,
     epoch: u64,
     writes: usize,
     late: &[usize],
 ) -> (Store, Arc<AtomicUsize>) {
-    let left = Arc::new(AtomicUsize::new(writes));
-    let config = mortal_set(rig, 0, &left, late);
-    let store = Store::new(deployment(), vec![config], Arc::new(Nobody));
+    let write_budget = Arc::new(AtomicUsize::new(writes));
+    let config = crashing_set(fixture, 0, &write_budget, late);
+    let store = Store::new(deployment(), vec![config], Arc::new(NoPeers));
     grant(&store, epoch);
-    (store, left)
+    (store, write_budget)
 }
 
 /// A set of such a process, in a pool of that number.
-pub(crate) fn mortal_set(
-    rig: &Rig,
+pub(crate) fn crashing_set(
+    fixture: &Fixture,
     pool: u16,
-    left: &Arc<AtomicUsize>,
-    late: &[usize],
+    write_budget: &Arc<AtomicUsize>,
+    late_commits: &[usize],
 ) -> SetConfig {
-    let fused = |(place, twin): (usize, &Twin)| {
-        let (twin, left) = (twin.clone(), Arc::clone(left));
-        let late = AtomicUsize::new(usize::from(late.contains(&place)));
-        Arc::new(Fused { twin, left, late }) as Arc<dyn Drive>
+    let wrap = |(drive_index, drive): (usize, &MemoryDrive)| {
+        let (drive, write_budget) = (drive.clone(), Arc::clone(write_budget));
+        let late_commits = AtomicUsize::new(usize::from(late_commits.contains(&drive_index)));
+        Arc::new(CrashingDrive {
+            drive,
+            write_budget,
+            late_commits,
+        }) as Arc<dyn Drive>
     };
     SetConfig {
-        drives: rig.twins.iter().enumerate().map(fused).collect(),
-        ..rig.set(pool)
+        drives: fixture.drives.iter().enumerate().map(wrap).collect(),
+        ..fixture.set_config(pool)
     }
 }
 
 /// What comes after the crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
+enum AfterCrash {
     Nothing,
     Retry,
     Abort,
@@ -133,31 +141,31 @@ enum Then {
 }
 
 struct Case {
-    rig: Rig,
-    id: Order,
-    named: Vec<Part>,
-    whole: Vec<u8>,
+    fixture: Fixture,
+    id: SequenceNumber,
+    selected: Vec<Part>,
+    content: Vec<u8>,
 }
 
 impl Case {
     /// Three parts, of which the second is not named in the end, over an older object.
     async fn new() -> Self {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
         put(&store, "k", b"old").await;
         let id = create(&store, "k").await.unwrap();
         for number in 1..=3u16 {
             part(&store, "k", id, number, &content(3_000, u64::from(number))).await;
         }
-        let mut named = parts(&store, "k", id).await.unwrap();
-        named.remove(1);
-        calm().await;
-        let whole = [content(3_000, 1), content(3_000, 3)].concat();
+        let mut selected = parts(&store, "k", id).await.unwrap();
+        selected.remove(1);
+        quiesce().await;
+        let full_content = [content(3_000, 1), content(3_000, 3)].concat();
         Self {
-            rig,
+            fixture,
             id,
-            named,
-            whole,
+            selected,
+            content: full_content,
         }
     }
 
@@ -167,186 +175,196 @@ impl Case {
             match upload(store, "k", self.id).await {
                 Ok(_) => {}
                 Err(Error::NoSuchUpload) => {
-                    let (name, tag) = (key("k"), etag(&self.named));
-                    let found = store.completed(bucket(), &name, self.id, tag, now()).await;
+                    let (name, tag) = (key("k"), etag(&self.selected));
+                    let found = store
+                        .find_completed_upload(bucket(), &name, self.id, tag, now())
+                        .await;
                     return found.map(|_| ());
                 }
                 Err(error) => return Err(error),
             }
-            match complete(store, "k", self.id, self.named.clone()).await {
+            match complete(store, "k", self.id, self.selected.clone()).await {
                 Err(Error::NoSuchUpload) => {}
-                done => return done.map(|_| ()),
+                result => return result.map(|_| ()),
             }
         }
         Err(Error::NoSuchUpload)
     }
 
     /// Everything is whole, and only what is needed is left.
-    async fn check(&self, store: &Store, allowed: &[&[u8]], what: &str) {
-        calm().await;
+    async fn check(&self, store: &Store, allowed: &[&[u8]], label: &str) {
+        quiesce().await;
         for _ in 0..3 {
-            walk(store, Depth::Rows).await;
+            run_scan(store, HealDepth::Records).await;
         }
-        calm().await;
+        quiesce().await;
         put(store, "another", b"batch").await;
-        let shown = get(store, "k").await.unwrap();
-        assert!(allowed.contains(&shown.as_slice()), "{what}");
-        let scrub = walk(store, Depth::Shards).await;
-        assert!(scrub.is_healed(), "{what}: {scrub:?}");
+        let actual = get(store, "k").await.unwrap();
+        assert!(allowed.contains(&actual.as_slice()), "{label}");
+        let scrub = run_scan(store, HealDepth::Shards).await;
+        assert!(scrub.is_healed(), "{label}: {scrub:?}");
         if upload(store, "k", self.id).await.is_err() {
-            let needed = match shown == self.whole {
-                true => files(&self.named),
+            let needed = match actual == self.content {
+                true => files(&self.selected),
                 false => Vec::new(),
             };
-            for twin in &self.rig.twins {
-                assert_eq!(twin.files(), needed, "{what}");
+            for drive in &self.fixture.drives {
+                assert_eq!(drive.files(), needed, "{label}");
             }
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_completion_cut_off_anywhere_is_old_or_new_and_can_be_asked_for_again() {
+async fn interrupted_completion_is_atomic_and_retryable() {
     let all = [
-        Then::Nothing,
-        Then::Retry,
-        Then::Abort,
-        Then::DeleteAndRetry,
+        AfterCrash::Nothing,
+        AfterCrash::Retry,
+        AfterCrash::Abort,
+        AfterCrash::DeleteAndRetry,
     ];
     // A read quorum need not meet the last drive.
-    let cases = all.map(|then| [(then, [].as_slice()), (then, &[3])]);
-    for (then, late) in cases.into_iter().flatten() {
+    let cases = all.map(|action| [(action, [].as_slice()), (action, &[3])]);
+    for (action, late) in cases.into_iter().flatten() {
         let mut writes = 0;
         loop {
             let case = Case::new().await;
-            let (store, left) = mortal(&case.rig, 2, writes, late);
+            let (store, write_budget) = crashing_store(&case.fixture, 2, writes, late);
             let limit = std::time::Duration::from_secs(30);
-            let done = complete(&store, "k", case.id, case.named.clone());
-            let done = tokio::time::timeout(limit, done).await;
-            calm().await;
-            let (acknowledged, unharmed) =
-                (matches!(done, Ok(Ok(_))), left.load(Ordering::Relaxed) > 0);
-            left.store(0, Ordering::Relaxed);
+            let result = complete(&store, "k", case.id, case.selected.clone());
+            let result = tokio::time::timeout(limit, result).await;
+            quiesce().await;
+            let (acknowledged, survived) = (
+                matches!(result, Ok(Ok(_))),
+                write_budget.load(Ordering::Relaxed) > 0,
+            );
+            write_budget.store(0, Ordering::Relaxed);
             drop(store);
-            case.rig.crash();
-            let what = format!("{then:?} after {writes} writes, {late:?}: {done:?}");
-            let store = case.rig.store(3);
+            case.fixture.crash();
+            let label = format!("{action:?} after {writes} writes, {late:?}: {result:?}");
+            let store = case.fixture.store(3);
             let before = get(&store, "k").await.unwrap();
-            assert!(before == case.whole || before == b"old", "{what}");
-            assert!(!acknowledged || before == case.whole, "{what}");
-            let (old, new) = (b"old".as_slice(), case.whole.as_slice());
+            assert!(before == case.content || before == b"old", "{label}");
+            assert!(!acknowledged || before == case.content, "{label}");
+            let (old, new) = (b"old".as_slice(), case.content.as_slice());
             let mut allowed = vec![new];
-            match then {
+            match action {
                 // What was cut off may yet become visible, once.
-                Then::Nothing if before == old => allowed.push(old),
-                Then::Nothing => {}
-                Then::Retry => assert_eq!(case.retry(&store).await, Ok(()), "{what}"),
-                Then::Abort => {
+                AfterCrash::Nothing if before == old => allowed.push(old),
+                AfterCrash::Nothing => {}
+                AfterCrash::Retry => assert_eq!(case.retry(&store).await, Ok(()), "{label}"),
+                AfterCrash::Abort => {
                     match abort(&store, "k", case.id).await {
                         Ok(()) => allowed = vec![old],
-                        Err(error) => assert_eq!(error, Error::NoSuchUpload, "{what}"),
+                        Err(error) => assert_eq!(error, Error::NoSuchUpload, "{label}"),
                     }
                     assert!(upload(&store, "k", case.id).await.is_err());
                 }
-                Then::DeleteAndRetry => {
+                AfterCrash::DeleteAndRetry => {
                     delete(&store, "k").await.unwrap();
-                    calm().await;
+                    quiesce().await;
                     put(&store, "another", b"batch").await;
                     if let Err(error) = case.retry(&store).await {
-                        assert_eq!(error, Error::NoSuchUpload, "{what}");
+                        assert_eq!(error, Error::NoSuchUpload, "{label}");
                         put(&store, "k", old).await;
                         allowed = vec![old];
                     }
                 }
             }
-            case.check(&store, &allowed, &what).await;
-            if unharmed {
-                assert!(acknowledged, "{what}");
+            case.check(&store, &allowed, &label).await;
+            if survived {
+                assert!(acknowledged, "{label}");
                 break;
             }
             writes += 1;
         }
-        assert!(writes > 20, "{then:?}: {writes} steps");
+        assert!(writes > 20, "{action:?}: {writes} steps");
     }
 }
 
 /// Fails if a part is replaced while a drive that is not heard may have a row that lists its files.
 #[tokio::test(start_paused = true)]
-async fn a_completion_that_was_cut_off_shows_no_part_that_was_written_anew() {
+async fn interrupted_completion_never_references_replaced_part() {
     for writes in 0..8 {
         let case = Case::new().await;
-        let (store, _) = mortal(&case.rig, 2, writes, &[3]);
-        let done = complete(&store, "k", case.id, case.named.clone());
-        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), done).await;
+        let (store, _) = crashing_store(&case.fixture, 2, writes, &[3]);
+        let result = complete(&store, "k", case.id, case.selected.clone());
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
         drop(store);
-        case.rig.crash();
-        let (store, unheard) = (case.rig.store(3), &case.rig.twins[3]);
-        unheard.fail(Fault::Offline);
+        case.fixture.crash();
+        let (store, offline) = (case.fixture.store(3), &case.fixture.drives[3]);
+        offline.inject_fault(Fault::Offline);
         let mut again = try_part(&store, "k", case.id, 1, b"anew").await;
-        unheard.mend(Fault::Offline);
-        let is_begun = heads(unheard, "k").await.len() > 1;
+        offline.clear_fault(Fault::Offline);
+        let completion_started = headers(offline, "k").await.len() > 1;
         assert!(
-            again.is_err() || !is_begun,
+            again.is_err() || !completion_started,
             "{writes}: a drive is not heard"
         );
         if matches!(again, Err(Error::Unavailable(_))) {
             again = try_part(&store, "k", case.id, 1, b"anew").await;
         }
-        calm().await;
+        quiesce().await;
         put(&store, "another", b"batch").await;
-        let shown: &[u8] = if again.is_ok() { b"old" } else { &case.whole };
-        let what = format!("after {writes} writes");
-        case.check(&store, &[shown], &what).await;
+        let actual: &[u8] = if again.is_ok() { b"old" } else { &case.content };
+        let label = format!("after {writes} writes");
+        case.check(&store, &[actual], &label).await;
     }
 }
 
 /// Fails if a row is finished without a look for the files that it lists.
 #[tokio::test(start_paused = true)]
-async fn a_completion_whose_files_are_gone_is_never_finished() {
-    let mut was_met = false;
+async fn completion_with_missing_files_is_never_recovered() {
+    let mut was_exercised = false;
     for writes in 0..8 {
         let case = Case::new().await;
-        let (store, _) = mortal(&case.rig, 2, writes, &[3]);
-        let done = complete(&store, "k", case.id, case.named.clone());
-        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), done).await;
+        let (store, _) = crashing_store(&case.fixture, 2, writes, &[3]);
+        let result = complete(&store, "k", case.id, case.selected.clone());
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
         drop(store);
-        case.rig.crash();
+        case.fixture.crash();
         // A part that is coded anew loses its files unheard by the last drive. Here a blank one answers for that.
-        let mut others = Rig::new(2, 2);
-        others.twins[..3].clone_from_slice(&case.rig.twins[..3]);
+        let mut others = Fixture::new(2, 2);
+        others.drives[..3].clone_from_slice(&case.fixture.drives[..3]);
         let store = others.store(3);
         let again = try_part(&store, "k", case.id, 1, b"anew").await;
-        calm().await;
+        quiesce().await;
         put(&store, "another", b"batch").await;
-        calm().await;
+        quiesce().await;
         drop(store);
-        was_met |= again.is_ok() && heads(&case.rig.twins[3], "k").await.len() > 1;
-        let shown: &[u8] = if again.is_ok() { b"old" } else { &case.whole };
-        let what = format!("after {writes} writes");
-        case.check(&case.rig.store(4), &[shown], &what).await;
+        was_exercised |= again.is_ok() && headers(&case.fixture.drives[3], "k").await.len() > 1;
+        let actual: &[u8] = if again.is_ok() { b"old" } else { &case.content };
+        let label = format!("after {writes} writes");
+        case.check(&case.fixture.store(4), &[actual], &label).await;
     }
-    assert!(was_met, "no row was left that lists files which are gone");
+    assert!(
+        was_exercised,
+        "no row was left that lists files which are gone"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abort_cut_off_anywhere_can_be_asked_for_again() {
+async fn interrupted_abort_is_retryable() {
     for writes in 0.. {
         let case = Case::new().await;
-        let (store, left) = mortal(&case.rig, 2, writes, &[]);
+        let (store, write_budget) = crashing_store(&case.fixture, 2, writes, &[]);
         let limit = std::time::Duration::from_secs(30);
-        let done = tokio::time::timeout(limit, abort(&store, "k", case.id)).await;
-        calm().await;
-        let unharmed = left.swap(0, Ordering::Relaxed) > 0;
+        let result = tokio::time::timeout(limit, abort(&store, "k", case.id)).await;
+        quiesce().await;
+        let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
         drop(store);
-        case.rig.crash();
-        let what = format!("after {writes} writes: {done:?}");
-        let store = case.rig.store(3);
+        case.fixture.crash();
+        let label = format!("after {writes} writes: {result:?}");
+        let store = case.fixture.store(3);
         let again = abort(&store, "k", case.id).await;
-        assert!(matches!(again, Ok(()) | Err(Error::NoSuchUpload)), "{what}");
+        assert!(
+            matches!(again, Ok(()) | Err(Error::NoSuchUpload)),
+            "{label}"
+        );
         assert_eq!(case.retry(&store).await, Err(Error::NoSuchUpload));
-        case.check(&store, &[b"old"], &what).await;
-        if unharmed {
-            assert!(matches!(done, Ok(Ok(()))), "{what}");
+        case.check(&store, &[b"old"], &label).await;
+        if survived {
+            assert!(matches!(result, Ok(Ok(()))), "{label}");
             assert!(writes > 10, "{writes} steps");
             break;
         }
@@ -354,16 +372,16 @@ async fn an_abort_cut_off_anywhere_can_be_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_part_that_was_cut_off_holds_no_completion_up() {
+async fn interrupted_part_does_not_block_completion() {
     for late in 1..4 {
         let case = Case::new().await;
-        let (store, _) = mortal(&case.rig, 2, 1, &[late]);
+        let (store, _) = crashing_store(&case.fixture, 2, 1, &[late]);
         let limit = std::time::Duration::from_secs(1);
         let _ = tokio::time::timeout(limit, part(&store, "k", case.id, 4, b"cut off")).await;
         drop(store);
-        case.rig.crash();
-        let store = case.rig.store(3);
+        case.fixture.crash();
+        let store = case.fixture.store(3);
         assert_eq!(case.retry(&store).await, Ok(()), "on drives 0 and {late}");
-        assert_eq!(get(&store, "k").await.unwrap(), case.whole);
+        assert_eq!(get(&store, "k").await.unwrap(), case.content);
     }
 }

@@ -5,26 +5,27 @@ use std::collections::BTreeMap;
 use drive::Fault;
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
-use store::{Error, ListedVersion, Put, Store, Versioning, VersionsRequest};
+use store::{Error, ListedVersion, PutParams, Store, Versioning, VersionsRequest};
 use types::VersionId;
 
-use crate::rig::{
-    Rig, calm, content, delete_version, get, in_paused_time, list_of, put, put_of, try_put, version,
+use crate::fixture::{
+    Fixture, content, delete_version, get, get_version, in_paused_time, list_request, put,
+    put_params, quiesce, try_put,
 };
 
 /// A version as the model knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Known {
+struct ModelVersion {
     version: VersionId,
     /// `None` for a delete marker.
     size: Option<u64>,
 }
 
 /// Keys with their versions, newest first.
-type Model = BTreeMap<String, Vec<Known>>;
+type Model = BTreeMap<String, Vec<ModelVersion>>;
 
 /// A version or delete marker, whether it is the latest; or a common prefix.
-type Entry = (String, Option<(Known, bool)>);
+type Entry = (String, Option<(ModelVersion, bool)>);
 
 /// What S3 would answer.
 fn expected(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
@@ -35,9 +36,10 @@ fn expected(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
         let Some(rest) = key.strip_prefix(&keys.prefix) else {
             continue;
         };
-        let cut = keys.delimiter.as_ref();
-        let cut = cut.and_then(|delimiter| Some(rest.find(delimiter.as_str())? + delimiter.len()));
-        if let Some(end) = cut {
+        let prefix_end = keys.delimiter.as_ref();
+        let prefix_end =
+            prefix_end.and_then(|delimiter| Some(rest.find(delimiter.as_str())? + delimiter.len()));
+        if let Some(end) = prefix_end {
             let entry = (key[..keys.prefix.len() + end].to_owned(), None);
             let before = entry.0.as_str() <= after || after.starts_with(&entry.0);
             if !versions.is_empty() && !before && entries.last() != Some(&entry) {
@@ -50,26 +52,30 @@ fn expected(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
             Some(marker) => versions
                 .iter()
                 .position(|known| known.version == marker)
-                .map_or(0, |at| at + 1),
+                .map_or(0, |index| index + 1),
             None if key.as_str() <= after => versions.len(),
             None => 0,
         };
-        for (at, known) in versions.iter().enumerate().skip(from) {
-            entries.push((key.clone(), Some((*known, at == 0))));
+        for (index, known) in versions.iter().enumerate().skip(from) {
+            entries.push((key.clone(), Some((*known, index == 0))));
         }
     }
-    let truncated = entries.len() > keys.entries_max && keys.entries_max > 0;
-    entries.truncate(keys.entries_max);
+    let truncated = entries.len() > keys.max_entries && keys.max_entries > 0;
+    entries.truncate(keys.max_entries);
     (entries, truncated)
 }
 
-async fn listed(store: &Store, request: &VersionsRequest) -> (Vec<Entry>, bool) {
+async fn list_page(store: &Store, request: &VersionsRequest) -> (Vec<Entry>, bool) {
     let page = store.list_versions(request).await.unwrap();
     let entry = |entry: &ListedVersion| match entry {
-        ListedVersion::Version { key, head, latest } => {
-            let known = Known {
-                version: head.version,
-                size: (!entry.is_marker()).then_some(head.size),
+        ListedVersion::Version {
+            key,
+            header,
+            latest,
+        } => {
+            let known = ModelVersion {
+                version: header.version,
+                size: (!entry.is_marker()).then_some(header.size),
             };
             (key.to_string(), Some((known, *latest)))
         }
@@ -81,7 +87,7 @@ async fn listed(store: &Store, request: &VersionsRequest) -> (Vec<Entry>, bool) 
 /// Goes through all pages, each after the last entry of the one before.
 async fn check_pages(store: &Store, model: &Model, mut request: VersionsRequest) {
     loop {
-        let got = listed(store, &request).await;
+        let got = list_page(store, &request).await;
         assert_eq!(got, expected(model, &request), "{request:?}");
         let (Some((name, last)), true) = (got.0.last(), got.1) else {
             return;
@@ -99,10 +105,10 @@ enum Step {
     DeleteVersion(String, sample::Index),
     Switch(Versioning),
     /// One drive fails and the one that was away comes back.
-    Away(usize),
+    Offline(usize),
     /// Another process takes over.
     Restart,
-    Calm,
+    Quiesce,
 }
 
 fn names() -> impl Strategy<Value = String> {
@@ -115,11 +121,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         8 => (names(), 0..40usize).prop_map(|(name, size)| Step::Put(name, size)),
         3 => names().prop_map(Step::Delete),
-        3 => (names(), any::<sample::Index>()).prop_map(|(name, at)| Step::DeleteVersion(name, at)),
+        3 => (names(), any::<sample::Index>()).prop_map(|(name, index)| Step::DeleteVersion(name, index)),
         2 => modes.prop_map(Step::Switch),
-        1 => (0..4usize).prop_map(Step::Away),
+        1 => (0..4usize).prop_map(Step::Offline),
         1 => any::<()>().prop_map(|()| Step::Restart),
-        1 => any::<()>().prop_map(|()| Step::Calm),
+        1 => any::<()>().prop_map(|()| Step::Quiesce),
     ];
     collection::vec(step, 1..60)
 }
@@ -128,8 +134,8 @@ fn requests() -> impl Strategy<Value = VersionsRequest> {
     let delimiter = option::of(sample::select(vec!["/", "b", "//"]));
     let prefix = option::of(sample::select(vec!["a", "a/", "b", "x"]));
     (prefix, option::of(names()), delimiter, 0..12usize).prop_map(
-        |(prefix, after, delimiter, entries_max)| {
-            let mut keys = list_of(prefix.unwrap_or_default(), delimiter, entries_max);
+        |(prefix, after, delimiter, max_entries)| {
+            let mut keys = list_request(prefix.unwrap_or_default(), delimiter, max_entries);
             keys.after = after;
             VersionsRequest {
                 keys,
@@ -147,9 +153,9 @@ struct Bucket {
 
 impl Bucket {
     async fn put(&mut self, store: &Store, name: &str, size: usize) {
-        let put = Put {
+        let put = PutParams {
             versioning: self.mode,
-            ..put_of(size)
+            ..put_params(size)
         };
         let bytes = content(size, size as u64);
         let written = try_put(store, name, &put, &bytes).await.unwrap();
@@ -157,40 +163,40 @@ impl Bucket {
     }
 
     fn add(&mut self, name: &str, version: VersionId, size: Option<u64>) {
-        let wanted_null = self.mode != Versioning::Enabled;
-        assert_eq!(version == VersionId::Null, wanted_null);
+        let expect_null = self.mode != Versioning::Enabled;
+        assert_eq!(version == VersionId::Null, expect_null);
         let versions = self.model.entry(name.to_owned()).or_default();
         versions.retain(|known| known.version != version);
-        versions.insert(0, Known { version, size });
+        versions.insert(0, ModelVersion { version, size });
     }
 
     async fn delete(&mut self, store: &Store, name: &str) {
-        let done = delete_version(store, name, self.mode, None).await.unwrap();
+        let result = delete_version(store, name, self.mode, None).await.unwrap();
         if self.mode == Versioning::Off {
             self.model.remove(name);
         } else {
-            assert!(done.marker);
-            self.add(name, done.version.unwrap(), None);
+            assert!(result.marker);
+            self.add(name, result.version.unwrap(), None);
         }
     }
 
-    async fn delete_version(&mut self, store: &Store, name: &str, at: sample::Index) {
+    async fn delete_version(&mut self, store: &Store, name: &str, index: sample::Index) {
         let versions = self.model.entry(name.to_owned()).or_default();
         if versions.is_empty() {
             return;
         }
-        let gone = versions.remove(at.index(versions.len()));
-        let done = delete_version(store, name, self.mode, Some(gone.version)).await;
-        let done = done.unwrap();
-        assert_eq!(done.version, Some(gone.version));
-        assert_eq!(done.marker, gone.size.is_none());
+        let deleted = versions.remove(index.index(versions.len()));
+        let result = delete_version(store, name, self.mode, Some(deleted.version)).await;
+        let result = result.unwrap();
+        assert_eq!(result.version, Some(deleted.version));
+        assert_eq!(result.marker, deleted.size.is_none());
     }
 
     /// Every version by its id, and the current one without.
     async fn check_reads(&self, store: &Store) {
         for (name, versions) in &self.model {
             for known in versions {
-                let read = version(store, name, Some(known.version)).await;
+                let read = get_version(store, name, Some(known.version)).await;
                 match known.size {
                     Some(size) => {
                         let size = usize::try_from(size).unwrap();
@@ -209,10 +215,10 @@ impl Bucket {
     }
 }
 
-async fn play(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
-    let rig = Rig::new(2, 2);
+async fn run_case(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
+    let fixture = Fixture::new(2, 2);
     let mut epoch = 1;
-    let mut store = rig.store(epoch);
+    let mut store = fixture.store(epoch);
     let mut bucket = Bucket {
         mode: Versioning::Off,
         model: Model::new(),
@@ -221,25 +227,28 @@ async fn play(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
         match step {
             Step::Put(name, size) => bucket.put(&store, &name, size).await,
             Step::Delete(name) => bucket.delete(&store, &name).await,
-            Step::DeleteVersion(name, at) => bucket.delete_version(&store, &name, at).await,
+            Step::DeleteVersion(name, index) => bucket.delete_version(&store, &name, index).await,
             Step::Switch(mode) => bucket.mode = mode,
-            Step::Away(place) => {
-                rig.twins.iter().for_each(|twin| twin.mend(Fault::Offline));
-                rig.twins[place].fail(Fault::Offline);
+            Step::Offline(drive_index) => {
+                fixture
+                    .drives
+                    .iter()
+                    .for_each(|drive| drive.clear_fault(Fault::Offline));
+                fixture.drives[drive_index].inject_fault(Fault::Offline);
             }
             Step::Restart => {
                 epoch += 1;
-                store = rig.store(epoch);
+                store = fixture.store(epoch);
             }
-            Step::Calm => calm().await,
+            Step::Quiesce => quiesce().await,
         }
     }
     for request in requests {
-        let got = listed(&store, &request).await;
+        let got = list_page(&store, &request).await;
         assert_eq!(got, expected(&bucket.model, &request), "{request:?}");
         let mut paged = request;
         paged.keys.after = None;
-        paged.keys.entries_max = paged.keys.entries_max.max(1);
+        paged.keys.max_entries = paged.keys.max_entries.max(1);
         check_pages(&store, &bucket.model, paged).await;
     }
     bucket.check_reads(&store).await;
@@ -248,42 +257,42 @@ async fn play(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn a_list_of_versions_shows_what_was_done(
+    fn version_listing_matches_model(
         steps in steps(),
         requests in collection::vec(requests(), 1..8),
     ) {
-        in_paused_time(play(steps, requests));
+        in_paused_time(run_case(steps, requests));
     }
 }
 
-fn everything() -> VersionsRequest {
+fn list_all_request() -> VersionsRequest {
     VersionsRequest {
-        keys: list_of("", None, 1_000),
+        keys: list_request("", None, 1_000),
         after_version: None,
     }
 }
 
-fn versioned(size: usize) -> Put {
-    Put {
+fn versioned(size: usize) -> PutParams {
+    PutParams {
         versioning: Versioning::Enabled,
-        ..put_of(size)
+        ..put_params(size)
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_drive_behind_hides_no_version_and_no_deletion() {
-    for behind in 0..4 {
-        let rig = Rig::new(2, 2);
-        let store = rig.store(1);
+async fn stale_drive_hides_no_version_or_deletion() {
+    for stale in 0..4 {
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
         put(&store, "k", b"null").await;
         let first = try_put(&store, "k", &versioned(5), b"first").await.unwrap();
-        calm().await;
-        rig.twins[behind].fail(Fault::Offline);
+        quiesce().await;
+        fixture.drives[stale].inject_fault(Fault::Offline);
         let second = try_put(&store, "k", &versioned(6), b"second")
             .await
             .unwrap();
-        let gone = delete_version(&store, "k", Versioning::Enabled, Some(first.version)).await;
-        gone.unwrap();
+        let deleted = delete_version(&store, "k", Versioning::Enabled, Some(first.version)).await;
+        deleted.unwrap();
         let null = Some(VersionId::Null);
         delete_version(&store, "k", Versioning::Enabled, null)
             .await
@@ -291,55 +300,63 @@ async fn one_drive_behind_hides_no_version_and_no_deletion() {
         let marker = delete_version(&store, "k", Versioning::Enabled, None)
             .await
             .unwrap();
-        calm().await;
-        rig.twins[behind].mend(Fault::Offline);
-        let shown = |(entries, _): (Vec<Entry>, bool)| -> Vec<VersionId> {
+        quiesce().await;
+        fixture.drives[stale].clear_fault(Fault::Offline);
+        let version_ids = |(entries, _): (Vec<Entry>, bool)| -> Vec<VersionId> {
             entries
                 .iter()
                 .filter_map(|(_, it)| Some(it.as_ref()?.0.version))
                 .collect()
         };
-        let want = vec![marker.version.unwrap(), second.version];
-        assert_eq!(shown(listed(&store, &everything()).await), want, "{behind}");
+        let expected_ids = vec![marker.version.unwrap(), second.version];
+        assert_eq!(
+            version_ids(list_page(&store, &list_all_request()).await),
+            expected_ids,
+            "{stale}"
+        );
         // Also for a process that knows nothing of what is settled.
-        let other = rig.store(2);
-        assert_eq!(shown(listed(&other, &everything()).await), want, "{behind}");
+        let other = fixture.store(2);
+        assert_eq!(
+            version_ids(list_page(&other, &list_all_request()).await),
+            expected_ids,
+            "{stale}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_of_versions_fails_rather_than_show_less() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
+async fn version_listing_fails_without_read_quorum() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
     try_put(&store, "k", &versioned(1), b"x").await.unwrap();
-    calm().await;
-    rig.twins[..2]
+    quiesce().await;
+    fixture.drives[..2]
         .iter()
-        .for_each(|twin| twin.fail(Fault::Offline));
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
     assert_eq!(
-        listed(&store, &everything()).await.0.len(),
+        list_page(&store, &list_all_request()).await.0.len(),
         1,
         "R = 2 answer"
     );
-    rig.twins[2].fail(Fault::ReadError);
-    let failed = store.list_versions(&everything()).await;
+    fixture.drives[2].inject_fault(Fault::ReadError);
+    let failed = store.list_versions(&list_all_request()).await;
     assert!(matches!(failed, Err(Error::Unavailable(_))));
 }
 
 /// A put reaches one drive alone, its holder dies, and the next one proves it void: it is never
 /// shown between the others, whoever lists, not even when its drive comes back.
 #[tokio::test(start_paused = true)]
-async fn a_voided_version_does_not_come_back_between_others() {
+async fn void_version_does_not_reappear_between_others() {
     for size in [3, 200 << 10] {
-        let rig = Rig::new(2, 2);
-        let older = rig.store(1);
+        let fixture = Fixture::new(2, 2);
+        let older = fixture.store(1);
         let bytes = content(size, 1);
         let first = try_put(&older, "k", &versioned(size), &bytes)
             .await
             .unwrap();
-        calm().await;
-        for place in [0, 1, 2] {
-            rig.twins[place].fail(Fault::Stall);
+        quiesce().await;
+        for drive_index in [0, 1, 2] {
+            fixture.drives[drive_index].inject_fault(Fault::Stall);
         }
         let task = {
             let (older, bytes) = (older.clone(), content(size, 2));
@@ -348,49 +365,61 @@ async fn a_voided_version_does_not_come_back_between_others() {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         task.abort();
         drop(older);
-        rig.crash();
-        rig.twins.iter().for_each(|twin| twin.mend(Fault::Stall));
-        rig.twins[3].fail(Fault::Offline);
-        let newer = rig.store(2);
+        fixture.crash();
+        fixture
+            .drives
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::Stall));
+        fixture.drives[3].inject_fault(Fault::Offline);
+        let newer = fixture.store(2);
         let last = try_put(&newer, "k", &versioned(size), &content(size, 3))
             .await
             .unwrap();
-        calm().await;
-        rig.twins[3].mend(Fault::Offline);
-        let store = rig.store(3);
-        let (entries, _) = listed(&store, &everything()).await;
-        let shown: Vec<_> = entries
+        quiesce().await;
+        fixture.drives[3].clear_fault(Fault::Offline);
+        let store = fixture.store(3);
+        let (entries, _) = list_page(&store, &list_all_request()).await;
+        let version_ids: Vec<_> = entries
             .iter()
             .filter_map(|(_, it)| Some(it.as_ref()?.0.version))
             .collect();
-        assert_eq!(shown, [last.version, first.version], "{size}");
-        assert_eq!(version(&store, "k", Some(first.version)).await, Ok(bytes));
+        assert_eq!(version_ids, [last.version, first.version], "{size}");
+        assert_eq!(
+            get_version(&store, "k", Some(first.version)).await,
+            Ok(bytes)
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_holder_adds_nothing_to_a_history() {
-    let rig = Rig::new(2, 2);
-    let (older, newer) = (rig.store(1), rig.store(2));
+async fn fenced_leaseholder_adds_no_version() {
+    let fixture = Fixture::new(2, 2);
+    let (older, newer) = (fixture.store(1), fixture.store(2));
     try_put(&older, "k", &versioned(1), b"1").await.unwrap();
     let second = try_put(&newer, "k", &versioned(1), b"2").await.unwrap();
     for versioning in [Versioning::Enabled, Versioning::Suspended] {
-        let put = Put {
+        let put = PutParams {
             versioning,
-            ..put_of(1)
+            ..put_params(1)
         };
-        let refused = try_put(&older, "k", &put, b"3").await;
-        assert!(matches!(refused, Err(Error::Unavailable(_))), "{refused:?}");
-        let refused = delete_version(&older, "k", versioning, None).await;
-        assert!(matches!(refused, Err(Error::Unavailable(_))), "{refused:?}");
-        let named = delete_version(&older, "k", versioning, Some(second.version)).await;
-        assert!(matches!(named, Err(Error::Unavailable(_))), "{named:?}");
+        let rejected = try_put(&older, "k", &put, b"3").await;
+        assert!(
+            matches!(rejected, Err(Error::Unavailable(_))),
+            "{rejected:?}"
+        );
+        let rejected = delete_version(&older, "k", versioning, None).await;
+        assert!(
+            matches!(rejected, Err(Error::Unavailable(_))),
+            "{rejected:?}"
+        );
+        let by_id = delete_version(&older, "k", versioning, Some(second.version)).await;
+        assert!(matches!(by_id, Err(Error::Unavailable(_))), "{by_id:?}");
     }
-    calm().await;
-    let (entries, _) = listed(&newer, &everything()).await;
+    quiesce().await;
+    let (entries, _) = list_page(&newer, &list_all_request()).await;
     assert_eq!(entries.len(), 2);
     assert_eq!(
-        listed(&older, &everything()).await.0,
+        list_page(&older, &list_all_request()).await.0,
         entries,
         "any node lists"
     );
@@ -399,26 +428,26 @@ async fn an_older_holder_adds_nothing_to_a_history() {
 /// Found by the model above: a version in doubt is looked at with its whole history, and must not
 /// be taken for the newest of it.
 #[tokio::test(start_paused = true)]
-async fn a_version_in_doubt_is_read_and_deleted_and_no_other() {
-    let rig = Rig::new(2, 2);
-    let store = rig.store(1);
-    rig.twins[2].fail(Fault::Offline);
+async fn read_and_delete_of_undecided_version_affect_only_that_version() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    fixture.drives[2].inject_fault(Fault::Offline);
     let first = try_put(&store, "k", &versioned(5), b"first").await.unwrap();
     let second = try_put(&store, "k", &versioned(6), b"second")
         .await
         .unwrap();
     // Two of the three drives that answer have it, nobody knows it settled, and W is 3.
-    rig.twins[2].mend(Fault::Offline);
-    rig.twins[0].fail(Fault::Offline);
-    let store = rig.store(2);
-    let read = version(&store, "k", Some(first.version)).await;
+    fixture.drives[2].clear_fault(Fault::Offline);
+    fixture.drives[0].inject_fault(Fault::Offline);
+    let store = fixture.store(2);
+    let read = get_version(&store, "k", Some(first.version)).await;
     assert_eq!(read, Ok(b"first".to_vec()));
-    let store = rig.store(3);
-    rig.twins[0].mend(Fault::Offline);
-    let gone = delete_version(&store, "k", Versioning::Enabled, Some(first.version)).await;
-    gone.unwrap();
-    let read = version(&store, "k", Some(first.version)).await;
+    let store = fixture.store(3);
+    fixture.drives[0].clear_fault(Fault::Offline);
+    let deleted = delete_version(&store, "k", Versioning::Enabled, Some(first.version)).await;
+    deleted.unwrap();
+    let read = get_version(&store, "k", Some(first.version)).await;
     assert_eq!(read, Err(Error::NoSuchVersion));
-    let read = version(&store, "k", Some(second.version)).await;
+    let read = get_version(&store, "k", Some(second.version)).await;
     assert_eq!(read, Ok(b"second".to_vec()));
 }

@@ -1,0 +1,267 @@
+//! Requests of copies, tags and multipart uploads, and what their answers say.
+
+use std::fmt::{self, Display, Formatter, Write};
+
+use super::listing::xml_field;
+use super::uploads::UploadName;
+use super::workload::{BUCKET, error_code};
+use crate::load::connection::{Body, BodyHandling, Connection, Request};
+use crate::load::list::encode;
+use crate::load::sign::hex;
+
+/// The least size of a part that is not the last one.
+pub const MIN_PART_SIZE: u64 = 5 << 20;
+
+/// Why something was not done, or not known to be done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RequestError {
+    /// 503: now is not the time.
+    Throttled,
+    /// There is no such upload.
+    NoSuchUpload,
+    /// Whatever else, in words.
+    Other(String),
+}
+
+impl Display for RequestError {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Throttled => formatter.write_str("503"),
+            Self::NoSuchUpload => formatter.write_str("no such upload"),
+            Self::Other(message) => formatter.write_str(message),
+        }
+    }
+}
+
+/// Sends a request; the text of a good answer.
+///
+/// # Errors
+/// If there is no answer, or another one.
+pub async fn send(
+    connection: &mut Connection,
+    request: &Request<'_>,
+) -> Result<String, RequestError> {
+    let Request { method, path, .. } = request;
+    let failed = |message: String| RequestError::Other(format!("{method} {path}: {message}"));
+    let response = connection.round_trip(request, BodyHandling::Collect).await;
+    let response = response.map_err(|error| failed(error.to_string()))?;
+    match (response.status, error_code(&response.body)) {
+        (200 | 204, _) => Ok(String::from_utf8_lossy(&response.body).into_owned()),
+        (503, _) => Err(RequestError::Throttled),
+        (404, code) if code == "NoSuchUpload" => Err(RequestError::NoSuchUpload),
+        (status, code) => Err(failed(format!("{status} {code}"))),
+    }
+}
+
+/// The path of a key.
+pub fn object_path(key: &str) -> String {
+    format!("/{BUCKET}/{key}")
+}
+
+/// Copies an object.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(), RequestError> {
+    let (from, to) = (object_path(from), object_path(to));
+    let request = Request {
+        copy_source: Some(&from),
+        ..Request::new("PUT", &to)
+    };
+    let text = send(connection, &request).await?;
+    expect_element(&text, "<CopyObjectResult")
+}
+
+/// Begins an upload; its name.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn create_upload(
+    connection: &mut Connection,
+    key: &str,
+) -> Result<UploadName, RequestError> {
+    let path = object_path(key);
+    let request = Request {
+        query: "uploads=",
+        body: Body::Text(""),
+        ..Request::new("POST", &path)
+    };
+    let text = send(connection, &request).await?;
+    let id = xml_field(&text, "UploadId").map(str::to_owned);
+    let name = id.map(|id| UploadName {
+        key: key.to_owned(),
+        id,
+    });
+    name.ok_or_else(|| RequestError::Other(format!("no upload in {text}")))
+}
+
+/// Writes a part.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn upload_part(
+    connection: &mut Connection,
+    name: &UploadName,
+    number: usize,
+    body: Body<'_>,
+) -> Result<(), RequestError> {
+    let UploadName { key, id } = name;
+    let (path, query) = (
+        object_path(key),
+        format!("partNumber={number}&uploadId={id}"),
+    );
+    let request = Request {
+        query: &query,
+        body,
+        ..Request::new("PUT", &path)
+    };
+    send(connection, &request).await?;
+    Ok(())
+}
+
+/// Completes an upload with parts that have these MD5 sums, the first one first.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn complete(
+    connection: &mut Connection,
+    name: &UploadName,
+    parts: &[[u8; 16]],
+) -> Result<(), RequestError> {
+    let (path, query) = upload_target(name);
+    let mut document = "<CompleteMultipartUpload>".to_owned();
+    for (number, md5) in (1..).zip(parts) {
+        let (number, md5): (usize, _) = (number, hex(md5));
+        let written = write!(
+            document,
+            "<Part><PartNumber>{number}</PartNumber><ETag>\"{md5}\"</ETag></Part>"
+        );
+        debug_assert!(written.is_ok());
+    }
+    document += "</CompleteMultipartUpload>";
+    let request = Request {
+        query: &query,
+        body: Body::Text(&document),
+        ..Request::new("POST", &path)
+    };
+    let text = send(connection, &request).await?;
+    expect_element(&text, "<CompleteMultipartUploadResult")
+}
+
+/// Aborts an upload.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn abort(connection: &mut Connection, name: &UploadName) -> Result<(), RequestError> {
+    let (path, query) = upload_target(name);
+    let request = Request {
+        query: &query,
+        ..Request::new("DELETE", &path)
+    };
+    send(connection, &request).await?;
+    Ok(())
+}
+
+/// Size and MD5 of the parts of an upload, by number.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn list_parts(
+    connection: &mut Connection,
+    name: &UploadName,
+) -> Result<Vec<(usize, u64, String)>, RequestError> {
+    let (path, query) = upload_target(name);
+    let request = Request {
+        query: &query,
+        ..Request::new("GET", &path)
+    };
+    let text = send(connection, &request).await?;
+    let parsed = text.split("<Part>").skip(1).map(|part| {
+        let number = xml_field(part, "PartNumber")?.parse().ok()?;
+        let size = xml_field(part, "Size")?.parse().ok()?;
+        Some((number, size, super::listing::etag(part)?))
+    });
+    let parsed: Option<_> = parsed.collect();
+    parsed.ok_or_else(|| RequestError::Other(format!("no list of parts: {text}")))
+}
+
+/// Replaces the tags of an object by one.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn set_tag(connection: &mut Connection, key: &str) -> Result<(), RequestError> {
+    let path = object_path(key);
+    let request = Request {
+        query: "tagging=",
+        body: Body::Text(
+            "<Tagging><TagSet><Tag><Key>crash</Key><Value>new</Value></Tag></TagSet></Tagging>",
+        ),
+        ..Request::new("PUT", &path)
+    };
+    send(connection, &request).await?;
+    Ok(())
+}
+
+/// Whether an object has that tag.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn has_tag(connection: &mut Connection, key: &str) -> Result<bool, RequestError> {
+    let path = object_path(key);
+    let request = Request {
+        query: "tagging=",
+        ..Request::new("GET", &path)
+    };
+    let text = send(connection, &request).await?;
+    Ok(text.contains("<Value>new</Value>"))
+}
+
+/// All uploads of the bucket.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>, RequestError> {
+    let path = format!("/{BUCKET}");
+    let mut uploads: Vec<UploadName> = Vec::new();
+    loop {
+        let query = match uploads.last() {
+            None => "uploads=".to_owned(),
+            Some(UploadName { key, id }) => {
+                format!("key-marker={}&upload-id-marker={id}&uploads=", encode(key))
+            }
+        };
+        let request = Request {
+            query: &query,
+            ..Request::new("GET", &path)
+        };
+        let text = send(connection, &request).await?;
+        let page = text.split("<Upload>").skip(1).map(|upload| {
+            Some(UploadName {
+                key: xml_field(upload, "Key")?.to_owned(),
+                id: xml_field(upload, "UploadId")?.to_owned(),
+            })
+        });
+        let page: Option<Vec<_>> = page.collect();
+        let page =
+            page.ok_or_else(|| RequestError::Other(format!("no list of uploads: {text}")))?;
+        let more = text.contains("<IsTruncated>true</IsTruncated>") && !page.is_empty();
+        uploads.extend(page);
+        if !more {
+            return Ok(uploads);
+        }
+    }
+}
+
+/// Path and query of an upload.
+fn upload_target(name: &UploadName) -> (String, String) {
+    (object_path(&name.key), format!("uploadId={}", name.id))
+}
+
+fn expect_element(text: &str, element: &str) -> Result<(), RequestError> {
+    match text.contains(element) {
+        true => Ok(()),
+        false => Err(RequestError::Other(format!(
+            "a 200 without {element}: {text}"
+        ))),
+    }
+}

@@ -1,0 +1,70 @@
+//! Archives in which much travels at once.
+
+use std::collections::BTreeMap;
+use std::io::{Cursor, Read, Write};
+
+use s3_types::{ErrorCode, S3Error};
+use zip::write::SimpleFileOptions;
+use zip::{ZipArchive, ZipWriter};
+
+/// What an archive may hold, unpacked.
+const UNPACKED_LEN_MAX: u64 = 64 << 20;
+
+/// The files of an archive, by their names.
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+
+/// An archive of these files.
+pub(crate) fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
+    let build = || {
+        let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+        for (name, file) in files {
+            archive.start_file(name, SimpleFileOptions::default())?;
+            archive.write_all(&file)?;
+        }
+        archive.finish().map(Cursor::into_inner)
+    };
+    build().map_err(|_| ErrorCode::InternalError.into())
+}
+
+/// What an archive holds.
+pub(crate) fn unpack(archive: &[u8]) -> Result<Files, S3Error> {
+    let malformed = |_| S3Error::invalid_request("The body is no zip archive, or a damaged one.");
+    let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(malformed)?;
+    let (mut files, mut budget) = (Files::new(), UNPACKED_LEN_MAX);
+    for index in 0..archive.len() {
+        let mut file = archive.by_index(index).map_err(malformed)?;
+        let (name, mut bytes) = (file.name().to_owned(), Vec::new());
+        // What it says of its size may be a lie.
+        let read = (&mut file).take(budget + 1).read_to_end(&mut bytes);
+        read.map_err(|error| malformed(error.into()))?;
+        let left = budget.checked_sub(bytes.len() as u64);
+        budget = left.ok_or(ErrorCode::XMinioAdminConfigTooLarge)?;
+        files.insert(name, bytes);
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_and_rejects_corrupt_or_oversized_archives() {
+        let files = Files::from([
+            ("a/b.json".to_owned(), b"{}".to_vec()),
+            ("empty".to_owned(), Vec::new()),
+        ]);
+        let archive = pack(files.clone()).unwrap();
+        assert_eq!(unpack(&archive), Ok(files));
+        let code = |archive: &[u8]| unpack(archive).map_err(|error| error.code);
+        let half = &archive[..archive.len() / 2];
+        for damaged in [&b"{}"[..], b"", half] {
+            assert_eq!(code(damaged), Err(ErrorCode::InvalidRequest));
+        }
+        let zeros = vec![0; 33 << 20];
+        let bomb = ["a", "b"].map(|name| (name.to_owned(), zeros.clone()));
+        let bomb = pack(Files::from(bomb)).unwrap();
+        assert!(bomb.len() < 1 << 20);
+        assert_eq!(code(&bomb), Err(ErrorCode::XMinioAdminConfigTooLarge));
+    }
+}

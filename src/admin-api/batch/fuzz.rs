@@ -1,0 +1,16 @@
+//! Fuzz target for job definitions.
+
+use types::Timestamp;
+
+use super::definition;
+use crate::settings::REDACTED;
+
+/// Parses the YAML of a batch job, and checks that its description hides the token.
+pub fn batch_job(input: &[u8]) -> Option<()> {
+    let job = definition::parse(input, Timestamp::from_millis(1 << 40)).ok()?;
+    let description = definition::redact(&job.definition);
+    if let Some((_, Some(token))) = definition::notify_target(&description) {
+        assert_eq!(token, REDACTED);
+    }
+    Some(())
+}

@@ -1,0 +1,58 @@
+//! Whom a job names is told of its end.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::ClusterState;
+use http::{Method, Uri};
+use rustls::ClientConfig;
+use serde_json::Value;
+use tokio::time::sleep;
+use tokio_rustls::TlsConnector;
+
+use super::{definition, metric};
+use crate::http_client;
+
+/// How often it is tried, and the pause in between.
+const ATTEMPTS_MAX: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// Posts the last metric of each job that ends while this node leads the ledger. Ends with the ledger.
+pub async fn notify_finished_jobs(
+    cluster_state: Arc<ClusterState>,
+    tls: impl Fn() -> ClientConfig,
+) {
+    let (mut changes, mut running) = (cluster_state.watch_applied(), BTreeSet::new());
+    loop {
+        for (id, job) in &cluster_state.view().keys.jobs {
+            if job.is_running() {
+                running.insert(*id);
+            } else if running.remove(id)
+                && cluster_state.is_leader()
+                && let Some(batch) = &job.batch
+                && let Some((url, token)) = definition::notify_target(&batch.definition)
+            {
+                let tls = TlsConnector::from(Arc::new(tls()));
+                tokio::spawn(post(url, token, metric(*id, job), tls));
+            }
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn post(url: Uri, token: Option<String>, payload: Value, tls: TlsConnector) {
+    for _ in 0..ATTEMPTS_MAX {
+        let (token, document) = (token.clone(), payload.to_string().into());
+        let reason =
+            match http_client::send_request(Method::POST, &url, token, document, &tls).await {
+                Ok((status, _)) if status.is_success() => return,
+                Ok((status, _)) => format!("it answers {status}"),
+                Err(error) => error.to_string(),
+            };
+        tracing::warn!(host = url.host(), reason, "the end of a job is not told");
+        sleep(RETRY_DELAY).await;
+    }
+}

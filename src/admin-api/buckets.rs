@@ -1,0 +1,279 @@
+//! Settings of buckets in one archive, as MinIO reads and writes it: a folder for each bucket.
+
+use std::collections::BTreeMap;
+
+use auth::{Action, Identity, Policy, Resource};
+use cluster_state::{Bucket, Command, Versioning};
+use iam::{bucket_encryption, map_kms_error, set_encryption_command};
+use s3_types::{
+    Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
+    parse_encryption, parse_tagging, parse_versioning,
+};
+use serde_json::{Value, json};
+use types::{BucketId, BucketName};
+
+use crate::archive::{Files, pack, unpack};
+use crate::context::{AdminContext, AdminResponse, json_response, map_propose_error, zip_response};
+use crate::quota;
+use crate::unsupported;
+
+// The files of the settings that there are.
+const POLICY: &str = "policy.json";
+const ENCRYPTION: &str = "bucket-encryption.xml";
+const TAGS: &str = "tagging.xml";
+const VERSIONING: &str = "versioning.xml";
+const QUOTA: &str = "quota.json";
+const NOTIFICATION: &str = "notification.xml";
+const REMOTE_TARGETS: &str = "bucket-targets.json";
+/// All that a MinIO writes, and what clients call it when they are told what became of it.
+const REPORT_KEYS: [(&str, &str); 11] = [
+    (POLICY, "policy"),
+    (TAGS, "tagging"),
+    (VERSIONING, "versioning"),
+    ("object-lock.xml", "olock"),
+    (ENCRYPTION, "sse"),
+    ("lifecycle.xml", "lifecycle"),
+    (NOTIFICATION, "notification"),
+    (QUOTA, "quota"),
+    ("cors.xml", "cors"),
+    ("replication.xml", "replication"),
+    (REMOTE_TARGETS, "remoteTargets"),
+];
+
+const EXCLUSIONS_DROPPED: &str =
+    "Excluded prefixes and folders are not supported. Versioning is enabled for all objects.";
+
+/// The settings of one bucket, or of all.
+pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let buckets = &ctx.state.buckets;
+    if only.is_some_and(|name| !buckets.contains_key(name)) {
+        return Err(ErrorCode::NoSuchBucket.into());
+    }
+    let selected = buckets
+        .iter()
+        .filter(|(name, _)| only.is_none_or(|only| only == *name));
+    let mut files = Files::new();
+    for (name, bucket) in selected {
+        let settings = config_files(bucket)?.into_iter();
+        files.extend(settings.map(|(file, text)| (format!("{name}/{file}"), text.into_bytes())));
+    }
+    Ok(zip_response(pack(files)?))
+}
+
+fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error> {
+    let versioning = match bucket.versioning {
+        Versioning::Off => None,
+        Versioning::Enabled => Some(s3_types::Versioning::Enabled),
+        Versioning::Suspended => Some(s3_types::Versioning::Suspended),
+    };
+    let versioning =
+        versioning.map(|it| (VERSIONING, s3_types::versioning_configuration(Some(it))));
+    let tags = TagSet::new(bucket.tags.clone(), TagTarget::Bucket)?;
+    let tags = (!tags.is_empty()).then(|| (TAGS, s3_types::tagging(&tags)));
+    let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
+    let encryption =
+        bucket_encryption(bucket).map(|it| (ENCRYPTION, encryption_configuration(&it)));
+    let quota = bucket
+        .quota
+        .map(|it| (QUOTA, quota::quota_json(Some(it)).to_string()));
+    let all = [versioning, tags, policy, encryption, quota];
+    Ok(all.into_iter().flatten().collect())
+}
+
+/// Takes settings in, and makes the buckets that are not there yet. Says of each setting what became of it.
+pub(crate) async fn import(
+    only: Option<&str>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let mut report: BTreeMap<String, Value> = BTreeMap::new();
+    let mut ids: BTreeMap<String, BucketId> = BTreeMap::new();
+    for (path, file) in unpack(&ctx.body)? {
+        let Some((name, setting)) = path.split_once('/') else {
+            continue;
+        };
+        if only.is_some_and(|only| only != name) {
+            continue;
+        }
+        if !report.contains_key(name) {
+            let created = ensure_bucket(name, ctx).await;
+            ids.extend(created.iter().map(|id| (name.to_owned(), *id)));
+            let created =
+                created.map_or_else(|error| json!({ "error": error.message }), |_| json!({}));
+            report.insert(name.to_owned(), created);
+        }
+        if is_placeholder(setting, &file) {
+            continue;
+        }
+        let known = REPORT_KEYS.iter().find(|(file, _)| *file == setting);
+        let setting_name = known.map_or(path.as_str(), |(_, name)| name);
+        if let Some((bucket, id)) = report.get_mut(name).zip(ids.get(name)) {
+            let result = import_setting(name, *id, setting, &file, ctx).await;
+            bucket[setting_name] = match result {
+                Ok(()) if setting == VERSIONING && has_exclusions(&file) => {
+                    json!({ "isSet": true, "error": EXCLUSIONS_DROPPED })
+                }
+                Ok(()) => match missing_key_warning(setting, &file, ctx).await {
+                    None => json!({ "isSet": true }),
+                    Some(reason) => json!({ "isSet": true, "error": reason }),
+                },
+                Err(error) => json!({ "isSet": false, "error": error.message }),
+            };
+        }
+    }
+    let is_set = |setting: &&mut Value| setting["isSet"] == true;
+    let versionings = report
+        .values_mut()
+        .filter_map(|it| it.get_mut("versioning"));
+    let versionings: Vec<&mut Value> = versionings.filter(is_set).collect();
+    if !versionings.is_empty()
+        && let Err(reason) = ctx.deployment.sync_leaseholders().await
+    {
+        for setting in versionings {
+            setting["error"] = reason.as_str().into();
+        }
+    }
+    report.values_mut().for_each(summarize_errors);
+    json_response(&json!({ "buckets": report }))
+}
+
+/// Repeats the errors of a bucket's settings as the bucket's error, which `mc` prints.
+fn summarize_errors(bucket: &mut Value) {
+    let settings = bucket.as_object().into_iter().flatten();
+    let errors: Vec<String> = settings
+        .filter_map(|(name, result)| Some(format!("{name}: {}", result["error"].as_str()?)))
+        .collect();
+    if !errors.is_empty() {
+        bucket["error"] = errors.join(" ").into();
+    }
+}
+
+/// Returns whether an archive entry is a directory, or an empty setting that MinIO always exports.
+fn is_placeholder(setting: &str, file: &[u8]) -> bool {
+    let root = match setting {
+        NOTIFICATION => "NotificationConfiguration",
+        // MinIO writes XML, despite the file's name.
+        REMOTE_TARGETS => "BucketTargets",
+        _ => return setting.is_empty(),
+    };
+    let parsed = Element::parse(file, root, usize::MAX);
+    file.is_empty() || parsed.is_ok_and(|targets| targets.children.is_empty())
+}
+
+/// Returns whether a configuration enables versioning except for some prefixes or for folders.
+fn has_exclusions(versioning: &[u8]) -> bool {
+    Element::parse(versioning, "VersioningConfiguration", usize::MAX).is_ok_and(|root| {
+        root.required_child("Status")
+            .and_then(Element::trimmed_text)
+            == Ok("Enabled")
+            && root
+                .children
+                .iter()
+                .any(|child| child.name.starts_with("Exclude"))
+    })
+}
+
+/// Why nothing can be written under the encryption that was set. It stays set: no object is to go without the key that was meant.
+async fn missing_key_warning(setting: &str, file: &[u8], ctx: &AdminContext) -> Option<String> {
+    let config = (setting == ENCRYPTION).then(|| parse_encryption(file));
+    let Encryption::SseKms { key: Some(key), .. } = config?.ok()?.into_encryption() else {
+        return None;
+    };
+    let error = ctx.keyring.probe(&key).await.err()?;
+    let reason = map_kms_error(error).message;
+    Some(format!(
+        "Uploads fail until the key {key} is there. {reason}"
+    ))
+}
+
+/// Creates a bucket unless it exists, and returns its ID.
+async fn ensure_bucket(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Error> {
+    BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName)?;
+    if let Some(bucket) = ctx.state.buckets.get(name) {
+        return Ok(bucket.id());
+    }
+    check_not_denied(Action::CreateBucket, name, ctx)?;
+    let (name, created_ms) = (name.to_owned(), ctx.now.as_millis());
+    let command = Command::CreateBucket { name, created_ms };
+    let principal = ctx.requester.principal(&ctx.state);
+    let created = ctx.cluster_state.propose_as(principal, command).await;
+    let entry = created.map_err(|error| map_propose_error(&error))?;
+    Ok(BucketId::from_u64(entry.as_u64()))
+}
+
+/// Fails if the caller is explicitly denied the action that an imported setting stands for.
+fn check_not_denied(action: Action, name: &str, ctx: &AdminContext) -> Result<(), S3Error> {
+    let bucket = BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName)?;
+    let (requester, resource) = (&ctx.requester, Resource::Bucket(bucket));
+    let mut policies = requester.policy_set(&ctx.state, &resource)?;
+    // Bucket policies apply neither to admin actions nor to root.
+    if action == Action::SetBucketQuota || matches!(requester.identity(), Identity::Root(_)) {
+        policies.bucket = None;
+    }
+    requester.check_not_denied_by(
+        &policies,
+        action,
+        &resource,
+        &auth::ConditionValues::default(),
+    )
+}
+
+async fn import_setting(
+    name: &str,
+    id: BucketId,
+    setting: &str,
+    file: &[u8],
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let action = match setting {
+        POLICY => Action::PutBucketPolicy,
+        ENCRYPTION => Action::PutEncryptionConfiguration,
+        TAGS => Action::PutBucketTagging,
+        VERSIONING => Action::PutBucketVersioning,
+        QUOTA => Action::SetBucketQuota,
+        _ => return Err(unsupported::not_implemented(unsupported::SETTING)),
+    };
+    check_not_denied(action, name, ctx)?;
+    let bucket = name.to_owned();
+    let command = match setting {
+        POLICY if file.len() > Policy::LEN_MAX => return Err(ErrorCode::PolicyTooLarge.into()),
+        POLICY => {
+            let text = String::from_utf8_lossy(file).into_owned();
+            let owner = BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName)?;
+            let malformed = |error: auth::MalformedPolicy| {
+                S3Error::new(ErrorCode::MalformedPolicy, error.to_string())
+            };
+            Policy::validate_for_bucket(&text, &owner).map_err(malformed)?;
+            let policy = Some(text);
+            Command::SetBucketPolicy {
+                name: bucket,
+                policy,
+            }
+        }
+        ENCRYPTION => set_encryption_command(bucket, Some(parse_encryption(file)?)),
+        TAGS => {
+            let tags = parse_tagging(file, TagTarget::Bucket)?.pairs().to_vec();
+            Command::SetBucketTags { name: bucket, tags }
+        }
+        // Keeping too many versions can be corrected later; keeping none cannot.
+        VERSIONING if has_exclusions(file) => Command::SetVersioning {
+            name: bucket,
+            versioning: Versioning::Enabled,
+        },
+        VERSIONING => {
+            let versioning = match parse_versioning(file)? {
+                s3_types::Versioning::Enabled => Versioning::Enabled,
+                s3_types::Versioning::Suspended => Versioning::Suspended,
+            };
+            Command::SetVersioning {
+                name: bucket,
+                versioning,
+            }
+        }
+        QUOTA => Command::SetBucketQuota {
+            name: bucket,
+            quota: quota::parse(file)?,
+        },
+        _ => return Err(unsupported::not_implemented(unsupported::SETTING)),
+    };
+    ctx.propose(command.for_bucket(name, id)).await
+}

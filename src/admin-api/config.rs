@@ -1,0 +1,301 @@
+//! `mc admin config`: settings of all nodes, which the ledger keeps. A variable of a node goes before them there.
+
+use std::collections::BTreeSet;
+
+use cluster_state::{Command, Revision, SettingsChange};
+use http::{HeaderValue, Method};
+use s3_types::{ErrorCode, Query, S3Error};
+use serde::Serialize;
+
+use crate::context::{AdminContext, AdminResponse, empty_response, format_time, json_response};
+use crate::settings::{
+    COMMENT, ENDPOINT_KEYS, SUBSYSTEMS, Section, SettingKey, Settings, Subsystem, config_error,
+    format_line,
+};
+
+/// Says that nothing has to be restarted.
+const APPLIED_HEADER: &str = "x-minio-config-applied";
+/// So many revisions are told of, where nobody says how many.
+const DEFAULT_HISTORY_COUNT: usize = 10;
+
+/// What is asked about settings.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ConfigOp {
+    /// All of a subsystem, or one of several.
+    Get(String),
+    Set,
+    Reset,
+    /// What there is: all subsystems, the keys of one, or one of them; and whether variables are asked for.
+    Help(String, String, bool),
+    /// The last ones that were set, as many at most.
+    History(usize),
+    /// One revision is to be forgotten, or all.
+    ClearHistory(Option<u64>),
+    Restore(u64),
+    Export,
+    Import,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Help {
+    sub_sys: &'static str,
+    description: &'static str,
+    multiple_targets: bool,
+    keys_help: Vec<HelpKey>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HelpKey {
+    key: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    description: &'static str,
+    optional: bool,
+    multiple_targets: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HistoryEntry {
+    restore_id: String,
+    create_time: String,
+    data: String,
+}
+
+impl ConfigOp {
+    /// Reads the head of a request. `None` if it is about something else.
+    pub(crate) fn parse(
+        method: &Method,
+        path: &str,
+        query: &Query,
+    ) -> Result<Option<Self>, S3Error> {
+        let value = |name: &str| query.value(name).unwrap_or_default().to_owned();
+        let revision = || {
+            let id = value("restoreId").parse::<u64>();
+            id.map_err(|_| no_such_revision())
+        };
+        Ok(Some(match (method.as_str(), path) {
+            // Whoever asks for nothing wants to know what there is.
+            ("GET", "get-config-kv") if value("key").is_empty() => {
+                Self::Help(String::new(), String::new(), false)
+            }
+            ("GET", "get-config-kv") => Self::Get(value("key")),
+            ("PUT", "set-config-kv") => Self::Set,
+            ("DELETE", "del-config-kv") => Self::Reset,
+            ("GET", "help-config-kv") => {
+                Self::Help(value("subSys"), value("key"), query.value("env").is_some())
+            }
+            ("GET", "list-config-history-kv") => {
+                // A count below nothing means all.
+                let count = match value("count").as_str() {
+                    "" => DEFAULT_HISTORY_COUNT,
+                    count => count.parse::<i64>().map_or(DEFAULT_HISTORY_COUNT, |count| {
+                        usize::try_from(count).unwrap_or(usize::MAX)
+                    }),
+                };
+                Self::History(count)
+            }
+            ("DELETE", "clear-config-history-kv") if value("restoreId") == "all" => {
+                Self::ClearHistory(None)
+            }
+            ("DELETE", "clear-config-history-kv") => Self::ClearHistory(Some(revision()?)),
+            ("PUT", "restore-config-history-kv") => Self::Restore(revision()?),
+            ("GET", "config") => Self::Export,
+            ("PUT", "config") => Self::Import,
+            _ => return Ok(None),
+        }))
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        match self {
+            Self::Get(name) => {
+                let (settings, section) = (stored_settings(ctx), Section::parse(&name)?);
+                let sections = match name.contains(':') {
+                    true => BTreeSet::from([section]),
+                    false => sections(section.subsystem, &settings, ctx),
+                };
+                let sections = sections.iter();
+                let lines = sections.map(|section| format_section(section, &settings, ctx, false));
+                ctx.encrypted_text_response(lines.collect()).await
+            }
+            Self::Set => {
+                let text = ctx.decrypt_text_body().await?;
+                update_settings(ctx, |settings| settings.set_all(&text)).await
+            }
+            Self::Reset => {
+                let text = ctx.decrypt_text_body().await?;
+                update_settings(ctx, |settings| settings.reset(&text)).await
+            }
+            Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables),
+            Self::History(count) => history(count, ctx).await,
+            Self::ClearHistory(revision) => {
+                propose(SettingsChange::ClearHistory(revision), ctx).await?;
+                Ok(empty_response())
+            }
+            Self::Restore(id) => {
+                let mut history = ctx.state.settings.history.iter();
+                let entry = history.find(|revision| revision.id == id);
+                let entry = entry.ok_or_else(no_such_revision)?;
+                replace(ctx, &entry.text).await
+            }
+            Self::Export => {
+                let settings = stored_settings(ctx);
+                let all = SUBSYSTEMS.iter();
+                let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
+                // Whoever keeps them must be able to give them back.
+                let lines = all.map(|section| format_section(&section, &settings, ctx, true));
+                ctx.encrypted_text_response(lines.collect()).await
+            }
+            Self::Import => replace(ctx, &ctx.decrypt_text_body().await?).await,
+        }
+    }
+}
+
+fn no_such_revision() -> S3Error {
+    let reason = "No earlier settings have this id: `admin config history` lists them.";
+    S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason)
+}
+
+/// The settings that the ledger has.
+pub(crate) fn stored_settings(ctx: &AdminContext) -> Settings {
+    Settings::from_stored(&ctx.state.settings.current.text)
+}
+
+/// All of a subsystem that settings or variables of this node name; the one without a name always.
+pub(crate) fn sections(
+    subsystem: &'static Subsystem,
+    settings: &Settings,
+    ctx: &AdminContext,
+) -> BTreeSet<Section> {
+    let default = Section::default_for(subsystem);
+    let endpoint_keys = subsystem.keys.iter();
+    let endpoint_keys = endpoint_keys.filter(|key| ENDPOINT_KEYS.contains(&key.name));
+    let names = endpoint_keys.map(|key| default.env_name(key));
+    let targets = names.flat_map(|name| ctx.deployment.env_targets(&name));
+    let from_env = targets.filter_map(|target| {
+        let target = target.strip_prefix('_')?;
+        Section::parse(&format!("{}:{target}", subsystem.name)).ok()
+    });
+    let from_env: BTreeSet<Section> = from_env.collect();
+    let stored = settings.sections(subsystem).cloned();
+    stored.chain(from_env).chain([default]).collect()
+}
+
+/// One section, with what it is by default, after the variables of this node that go before it.
+fn format_section(
+    section: &Section,
+    settings: &Settings,
+    ctx: &AdminContext,
+    with_secrets: bool,
+) -> String {
+    let values = settings.section(section);
+    let keys = section.subsystem.keys.iter();
+    let variables = keys.clone().filter_map(|key| {
+        let (name, value) = ctx.deployment.env_override(&section.env_name(key))?;
+        Some(format!("# {name}={}\n", key.redact(&value)))
+    });
+    let value = |key: &'static SettingKey| {
+        let value = values.and_then(|values| values.get(key));
+        let value = value.map_or(key.default, String::as_str);
+        let displayed = match with_secrets {
+            true => value,
+            false => key.redact(value),
+        };
+        (key.name, displayed)
+    };
+    let text: String = variables.collect();
+    let values = keys.map(value).filter(|pair| *pair != (COMMENT.name, ""));
+    text + &format_line(section, values) + "\n"
+}
+
+async fn replace(ctx: &AdminContext, text: &str) -> Result<AdminResponse, S3Error> {
+    let new = Settings::import(text)?;
+    update_settings(ctx, |settings| {
+        *settings = new;
+        Ok(())
+    })
+    .await
+}
+
+/// Changes settings on all nodes, if they would do. They count as soon as this is answered.
+pub(crate) async fn update_settings(
+    ctx: &AdminContext,
+    change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,
+) -> Result<AdminResponse, S3Error> {
+    let old = stored_settings(ctx);
+    let mut settings = old.clone();
+    change(&mut settings)?;
+    settings.restore_secrets(&old)?;
+    let checked = ctx.deployment.validate_settings(&settings);
+    checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
+    let probed = ctx.deployment.probe_providers(&old, &settings).await;
+    probed.map_err(config_error)?;
+    let revision = Revision {
+        id: ctx.state.settings.current.id,
+        since_ms: 0,
+        text: settings.to_string(),
+    };
+    propose(SettingsChange::Set(revision), ctx).await?;
+    let mut response = empty_response();
+    let applied = HeaderValue::from_static("true");
+    response.headers_mut().insert(APPLIED_HEADER, applied);
+    Ok(response)
+}
+
+async fn propose(change: SettingsChange, ctx: &AdminContext) -> Result<(), S3Error> {
+    let now_ms = ctx.now.as_millis();
+    ctx.propose(Command::Settings { change, now_ms }).await
+}
+
+async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let history = &ctx.state.settings.history;
+    let entries = history.iter().skip(history.len().saturating_sub(count));
+    let entries = entries.map(|revision| HistoryEntry {
+        restore_id: revision.id.to_string(),
+        create_time: format_time(revision.since_ms),
+        data: Settings::from_stored(&revision.text).to_redacted_string(),
+    });
+    ctx.encrypted_json_response(&entries.collect::<Vec<_>>())
+        .await
+}
+
+fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3Error> {
+    if subsystem.is_empty() {
+        let subsystem = |def: &'static Subsystem| HelpKey {
+            key: def.name.to_owned(),
+            kind: "",
+            description: def.description,
+            optional: true,
+            multiple_targets: def.multiple_targets,
+        };
+        return json_response(&Help {
+            sub_sys: "",
+            description: "",
+            multiple_targets: false,
+            keys_help: SUBSYSTEMS.iter().map(subsystem).collect(),
+        });
+    }
+    let section = Section::parse(subsystem)?;
+    let keys = match key {
+        "" => section.subsystem.keys.iter().collect(),
+        key => vec![section.key(key)?],
+    };
+    let key_help = |key: &'static SettingKey| HelpKey {
+        key: match variables {
+            true => format!("MINIO_{}", section.env_name(key)),
+            false => key.name.to_owned(),
+        },
+        kind: key.kind,
+        description: key.description,
+        optional: true,
+        multiple_targets: section.subsystem.multiple_targets,
+    };
+    json_response(&Help {
+        sub_sys: section.subsystem.name,
+        description: section.subsystem.description,
+        multiple_targets: section.subsystem.multiple_targets,
+        keys_help: keys.into_iter().map(key_help).collect(),
+    })
+}

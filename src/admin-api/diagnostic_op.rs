@@ -1,0 +1,98 @@
+//! Requests that look into the nodes, and change nothing.
+
+use auth::Action;
+use http::Method;
+use s3_types::{Query, S3Error};
+use serde_json::json;
+
+use crate::context::{AdminContext, AdminResponse, empty_response, json_response};
+use crate::health_info::{self, NodeNames};
+use crate::inspect::{self, Target};
+use crate::metrics::{self, MetricsRequest};
+use crate::profile::{self, ProfileRequest};
+use crate::speed_test::{self, SpeedTestRequest};
+use crate::streaming::{self, StreamRequest};
+
+/// What somebody wants to see.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum DiagnosticOp {
+    /// What happens, as long as they listen.
+    Subscribe(StreamRequest),
+    /// How the nodes do, again and again.
+    Metrics(MetricsRequest),
+    /// What may ail them.
+    HealthInfo(NodeNames),
+    /// How fast something is.
+    SpeedTest(SpeedTestRequest),
+    /// On what the nodes spend time and memory.
+    Profile(ProfileRequest),
+    /// What a client can send: the door throws it away.
+    DevNull,
+    /// How much of that time the server took for itself.
+    DevNullExtraTime,
+    /// What drives have of an object. Without one, the document of the request names it.
+    Inspect(Option<Target>),
+}
+
+impl DiagnosticOp {
+    /// Reads the head of a request, whose path this is. `None` if it is none of these.
+    pub(crate) fn parse(
+        method: &Method,
+        path: &str,
+        query: &Query,
+    ) -> Result<Option<Self>, S3Error> {
+        let parse_test = |kind| SpeedTestRequest::parse(kind, query).map(Self::SpeedTest);
+        Ok(Some(match (method.as_str(), path) {
+            ("GET", "trace") => Self::Subscribe(StreamRequest::parse_trace(query)?),
+            ("GET", "log") => Self::Subscribe(StreamRequest::parse_logs(query)?),
+            ("GET", "metrics") => Self::Metrics(MetricsRequest::parse(query)?),
+            ("GET", "healthinfo") | ("GET", "obdinfo") => {
+                Self::HealthInfo(match query.value("anonymize") {
+                    Some("strict") => NodeNames::Anonymized,
+                    _ => NodeNames::Real,
+                })
+            }
+            ("POST", "speedtest") | ("POST", "speedtest/object") => parse_test("object")?,
+            ("POST", "speedtest/drive") => parse_test("drive")?,
+            ("POST", "speedtest/net") => parse_test("net")?,
+            ("POST", "profile") => {
+                Self::Profile(ProfileRequest::Timed(profile::requested_duration(query)?))
+            }
+            ("POST", "profiling/start") => Self::Profile(ProfileRequest::Start),
+            ("GET", "profiling/download") => Self::Profile(ProfileRequest::Stop),
+            ("POST", "speedtest/client/devnull") => Self::DevNull,
+            ("POST", "speedtest/client/devnull/extratime") => Self::DevNullExtraTime,
+            ("GET", "inspect-data") => Self::Inspect(Some(Target::parse(query)?)),
+            ("POST", "inspect-data") => Self::Inspect(None),
+            _ => return Ok(None),
+        }))
+    }
+
+    /// What it takes to be let see it.
+    pub(crate) fn required_actions(&self) -> &'static [Action] {
+        match self {
+            Self::Subscribe(StreamRequest::Trace { .. }) => &[Action::ServerTrace],
+            Self::Subscribe(StreamRequest::Logs { .. }) => &[Action::ConsoleLog],
+            Self::Metrics(_) => &[Action::ServerInfo],
+            Self::HealthInfo(_) | Self::SpeedTest(_) => &[Action::OBDInfo],
+            Self::Profile(_) => &[Action::Profiling],
+            Self::DevNull | Self::DevNullExtraTime => &[Action::BandwidthMonitor],
+            Self::Inspect(_) => &[Action::InspectData],
+        }
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        match self {
+            Self::Subscribe(kind) => streaming::subscribe(kind, ctx),
+            Self::Metrics(options) => metrics::stream(options, ctx),
+            Self::HealthInfo(names) => health_info::report(names, ctx).await,
+            Self::SpeedTest(kind) => speed_test::run(kind, ctx),
+            Self::Profile(ProfileRequest::Start) => profile::start(ctx).await,
+            Self::Profile(request) => profile::profile(request, ctx),
+            Self::DevNull => Ok(empty_response()),
+            // MinIO waits for a lock first.
+            Self::DevNullExtraTime => json_response(&json!({ "dur": 0 })),
+            Self::Inspect(target) => inspect::inspect(target, ctx).await,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Fuzz targets for the private parsers of the admin API and STS; see `cluster-tests/fuzz`.
+
+use cluster_state::Credential;
+use http::Method;
+use s3_types::Query;
+use serde::de::DeserializeOwned;
+
+pub use crate::batch::fuzz::batch_job;
+pub use crate::oidc::fuzz::oidc_token;
+use crate::op::Op;
+use crate::settings::Settings;
+use crate::sts_request::StsRequest;
+use crate::{
+    archive, context, groups, heal, import, policies, quota, root, service_accounts, users,
+};
+
+/// Parses `METHOD path?query`, where the path follows the API version.
+pub fn admin_request(input: &[u8]) -> Option<()> {
+    let (method, target) = str::from_utf8(input).ok()?.split_once(' ')?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let method = Method::from_bytes(method.as_bytes()).ok()?;
+    Op::parse(&method, path, query).ok()?.map(drop)
+}
+
+fn parse_json<T: DeserializeOwned>(document: &[u8]) -> Option<()> {
+    context::from_json::<T>(document).ok().map(drop)
+}
+
+/// Parses a decrypted JSON payload. The first byte selects its type.
+pub fn admin_json(input: &[u8]) -> Option<()> {
+    let (kind, document) = input.split_first()?;
+    let credential = |secret_key| Credential {
+        access_key: "user".to_owned(),
+        secret_key,
+    };
+    match kind {
+        b'u' => {
+            let user: users::NewUser = context::from_json(document).ok()?;
+            users::check_credential(&credential(user.secret_key)).ok()
+        }
+        b'k' => {
+            let attributes: service_accounts::Attributes = context::from_json(document).ok()?;
+            let mut key = service_accounts::new_account(credential(String::new()), None);
+            attributes.apply_to(&mut key, 0).ok()
+        }
+        b'q' => quota::parse(document).ok().map(drop),
+        b'n' => parse_json::<service_accounts::AddRequest>(document),
+        b'c' => parse_json::<service_accounts::UpdateRequest>(document),
+        b'g' => parse_json::<groups::UpdateGroupRequest>(document),
+        b'h' => parse_json::<heal::Options>(document),
+        b'p' => parse_json::<policies::AssociationRequest>(document),
+        b'r' => parse_json::<root::NewRoot>(document),
+        b'G' => parse_json::<import::GroupEntry>(document),
+        b'K' => parse_json::<import::ServiceAccountEntry>(document),
+        b'M' => parse_json::<import::Mapping>(document),
+        _ => None,
+    }
+}
+
+/// Unpacks the zip archive of an IAM or bucket import.
+pub fn admin_archive(input: &[u8]) -> Option<()> {
+    let files = archive::unpack(input).ok()?;
+    assert!(files.values().map(Vec::len).sum::<usize>() <= 64 << 20);
+    Some(())
+}
+
+/// Parses settings, and checks that the text stored in the cluster state yields them again.
+pub fn admin_settings(input: &[u8]) -> Option<()> {
+    let text = str::from_utf8(input).ok()?;
+    let _ = Settings::default().reset(text);
+    let settings = Settings::import(text).ok()?;
+    let stored = Settings::from_stored(&settings.to_string());
+    assert_eq!(stored.to_env(), settings.to_env());
+    settings.to_redacted_string();
+    Some(())
+}
+
+/// Parses the form of an STS request.
+pub fn sts_request(input: &[u8]) -> Option<()> {
+    let form = Query::parse(str::from_utf8(input).ok()?).ok()?;
+    let request = StsRequest::parse(&form).ok()?;
+    assert!(crate::SESSION_DURATION_RANGE.contains(&request.duration));
+    Some(())
+}

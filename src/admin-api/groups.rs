@@ -1,0 +1,89 @@
+//! Groups of users.
+
+use std::collections::BTreeSet;
+
+use auth::Action;
+use cluster_state::IdentityChange;
+use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
+
+use crate::context::{AdminContext, AdminResponse, empty_response, format_time, json_response};
+use crate::op::{AccountStatus, Realm};
+use crate::policies::check_name;
+use crate::users::status_label;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UpdateGroupRequest {
+    group: String,
+    /// Go writes an empty list as `null`.
+    members: Option<BTreeSet<String>>,
+    #[serde(default)]
+    group_status: String,
+    #[serde(default)]
+    is_remove: bool,
+}
+
+/// Makes users members of a group, or takes them out. To take out nobody is to remove the group.
+pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let request: UpdateGroupRequest = ctx.json_body()?;
+    ctx.authorize(match request.is_remove {
+        true => Action::RemoveUserFromGroup,
+        false => Action::AddUserToGroup,
+    })?;
+    let (group, users) = (request.group, request.members.unwrap_or_default());
+    check_name(&group)?;
+    // It would be on until the next request.
+    if group.is_empty() || !request.is_remove && request.group_status == "disabled" {
+        return Err(ErrorCode::XMinioAdminInvalidArgument.into());
+    }
+    // Of whom a directory knows, it says in which groups they are.
+    if !request.is_remove && !users.iter().all(|name| Realm::Builtin.contains(name)) {
+        return Err(ErrorCode::XMinioAdminNoSuchUser.into());
+    }
+    ctx.change_iam(match request.is_remove {
+        false => IdentityChange::AddGroupMembers { group, users },
+        true if users.is_empty() => IdentityChange::RemoveGroup { name: group },
+        true => IdentityChange::RemoveGroupMembers { group, users },
+    })
+    .await?;
+    Ok(empty_response())
+}
+
+pub(crate) async fn set_status(
+    name: String,
+    new_status: AccountStatus,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let enabled = new_status == AccountStatus::Enabled;
+    ctx.change_iam(IdentityChange::EnableGroup { name, enabled })
+        .await?;
+    Ok(empty_response())
+}
+
+pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct GroupInfo<'a> {
+        name: &'a str,
+        status: &'static str,
+        members: Vec<&'a str>,
+        policy: String,
+        updated_at: String,
+    }
+    let identities = &ctx.state.identities;
+    let group = identities.groups.get(name);
+    let group = group.ok_or(ErrorCode::XMinioAdminNoSuchGroup)?;
+    let policies = group.policies.iter().map(String::as_str);
+    json_response(&GroupInfo {
+        name,
+        status: status_label(group.enabled),
+        members: identities.members(name).collect(),
+        policy: policies.collect::<Vec<_>>().join(","),
+        updated_at: format_time(group.changed_ms),
+    })
+}
+
+pub(crate) fn list(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    json_response(&ctx.state.identities.groups.keys().collect::<Vec<_>>())
+}

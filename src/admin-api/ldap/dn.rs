@@ -1,0 +1,161 @@
+//! Distinguished names (RFC 4514). Directories take several ways of writing for the same, and the ledger has but one.
+
+/// The longest name.
+const LEN_MAX: usize = 1024;
+
+/// A distinguished name by its parts, the nearest first: in lower case, and without blanks that say nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DistinguishedName(Vec<String>);
+
+impl DistinguishedName {
+    /// `None` if the text is no such name.
+    pub fn parse(text: &str) -> Option<Self> {
+        let part = |text| {
+            let pairs = split(text, '+').into_iter().map(normalize_pair);
+            let mut pairs = pairs.collect::<Option<Vec<_>>>()?;
+            pairs.sort_unstable();
+            Some(pairs.join("+"))
+        };
+        let parts = split(text, ',').into_iter().map(part);
+        let name = Self(parts.collect::<Option<_>>()?);
+        (name.to_string().len() <= LEN_MAX).then_some(name)
+    }
+
+    /// Whether it names something below another one.
+    pub(crate) fn is_below(&self, other: &Self) -> bool {
+        self.0.len() > other.0.len() && self.0.ends_with(&other.0)
+    }
+}
+
+impl std::fmt::Display for DistinguishedName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0.join(","))
+    }
+}
+
+/// What is between separators that count.
+fn split(text: &str, separator: char) -> Vec<&str> {
+    let mut escaped = false;
+    text.split(|c| {
+        let is_separator = !escaped && c == separator;
+        escaped = !escaped && c == '\\';
+        is_separator
+    })
+    .collect()
+}
+
+/// An attribute and its value.
+fn normalize_pair(text: &str) -> Option<String> {
+    let (attribute, value) = text.split_once('=')?;
+    let attribute = attribute.trim_matches(' ').to_ascii_lowercase();
+    let legal = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.';
+    let value = unescape(value)?.to_lowercase();
+    let words: Vec<&str> = value.split(' ').filter(|word| !word.is_empty()).collect();
+    let is_pair = !attribute.is_empty() && attribute.bytes().all(legal) && !words.is_empty();
+    is_pair.then(|| format!("{attribute}={}", escape(&words.join(" "))))
+}
+
+/// A value without what escapes its characters. One that is written as bytes is not understood.
+fn unescape(text: &str) -> Option<String> {
+    if text.trim_start_matches(' ').starts_with('#') {
+        return None;
+    }
+    let mut plain = Vec::new();
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        plain.push(match byte {
+            b'\\' => match bytes.next()? {
+                first if first.is_ascii_hexdigit() => {
+                    let digits = [first, bytes.next()?];
+                    u8::from_str_radix(str::from_utf8(&digits).ok()?, 16).ok()?
+                }
+                special if b" \"#+,;<=>\\".contains(&special) => special,
+                _ => return None,
+            },
+            b'"' | b';' | b'<' | b'>' | 0 => return None,
+            byte => byte,
+        });
+    }
+    String::from_utf8(plain).ok()
+}
+
+fn escape(value: &str) -> String {
+    let mut text = String::new();
+    for (at, c) in value.char_indices() {
+        match c {
+            '"' | '+' | ',' | ';' | '<' | '>' | '\\' => text.extend(['\\', c]),
+            '#' if at == 0 => text.push_str("\\#"),
+            c if c.is_ascii_control() => text.push_str(&format!("\\{:02x}", u32::from(c))),
+            c => text.push(c),
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{any, proptest};
+
+    use super::*;
+
+    fn normalize(text: &str) -> Option<String> {
+        DistinguishedName::parse(text).map(|name| name.to_string())
+    }
+
+    #[test]
+    fn equivalent_spellings_normalize_to_one() {
+        let ann = Some("uid=ann lee,ou=people,dc=example,dc=org".to_owned());
+        for text in [
+            "uid=ann lee,ou=people,dc=example,dc=org",
+            "UID=Ann  Lee, OU = People , DC=example,DC=ORG",
+            "uid=\\61nn\\20lee,ou=people,dc=example,dc=org",
+        ] {
+            assert_eq!(normalize(text), ann, "{text}");
+        }
+        let two = normalize("sn=Lee+CN=Ann,o=a");
+        assert_eq!(two.as_deref(), Some("cn=ann+sn=lee,o=a"));
+        let special = normalize("cn=Lee\\2C \\\"Ann\\\"\\0a,o=a=b");
+        assert_eq!(special.as_deref(), Some("cn=lee\\, \\\"ann\\\"\\0a,o=a=b"));
+    }
+
+    #[test]
+    fn rejects_invalid_dns() {
+        for text in [
+            "",
+            "ann",
+            "=a,o=a",
+            "uid=,o=a",
+            "uid=a,",
+            "uid=a;o=a",
+            "uid=\"a\",o=a",
+            "uid=#04024869",
+            "uid=a\\",
+            "uid=a\\xx",
+            "uid=\\ff",
+            "u*d=a",
+        ] {
+            assert_eq!(normalize(text), None, "{text}");
+        }
+        assert_eq!(normalize(&format!("uid={}", "a".repeat(LEN_MAX))), None);
+    }
+
+    #[test]
+    fn escaped_comma_does_not_change_parent() {
+        let name = |text| DistinguishedName::parse(text).unwrap();
+        let base = name("dc=a");
+        assert!(name("cn=x,dc=a").is_below(&base));
+        for other in ["cn=x\\,dc=a", "dc=a", "cn=x,dc=aa"] {
+            assert!(!name(other).is_below(&base), "{other}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn normalized_dn_round_trips(text in any::<String>()) {
+            let name = format!("cn={},o=a", escape(&text));
+            if let Some(name) = DistinguishedName::parse(&name) {
+                assert_eq!(DistinguishedName::parse(&name.to_string()), Some(name));
+            }
+        }
+    }
+}

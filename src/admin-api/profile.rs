@@ -1,0 +1,105 @@
+//! On what the nodes spend their processors' time and their memory.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use s3_types::{ErrorCode, Query, S3Error};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::mpsc;
+use types::parse_duration;
+
+use crate::archive::{Files, pack};
+use crate::context::{AdminContext, AdminResponse, json_response};
+
+/// How long nodes can be watched for it.
+const DURATION_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(600);
+
+/// For how long a node watches itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProfileRequest {
+    /// So long.
+    #[serde(rename = "For")]
+    Timed(Duration),
+    /// From now on, as clients before 2022 ask.
+    #[serde(rename = "Begin")]
+    Start,
+    /// Until now.
+    #[serde(rename = "End")]
+    Stop,
+}
+
+/// What a node saw: texts by their kinds. They are cheap, so that all are sent, whichever was asked for.
+pub type Profile = BTreeMap<String, String>;
+
+/// For how long a request wants the nodes to be watched.
+pub(crate) fn requested_duration(query: &Query) -> Result<Duration, S3Error> {
+    let time = query.value("duration").filter(|time| !time.is_empty());
+    let time = time.map_or(Some(Duration::from_secs(10)), parse_duration);
+    let time = time.filter(|time| DURATION_RANGE.contains(time));
+    time.ok_or_else(|| ErrorCode::XMinioAdminInvalidArgument.into())
+}
+
+/// Has all nodes begin to watch themselves.
+pub(crate) async fn start(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let result = ctx
+        .deployment
+        .profile(ProfileRequest::Start)
+        .await
+        .into_iter();
+    let result = result.map(
+        |(node, result)| json!({ "nodeName": node, "success": result.is_ok(), "error": result.err() }),
+    );
+    json_response(&result.collect::<Vec<_>>())
+}
+
+/// Watches all nodes, and then sends an archive with the files of each.
+pub(crate) fn profile(
+    request: ProfileRequest,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let profiles = ctx.deployment.profile(request);
+    let mut response =
+        ctx.streams.stream_raw(|| {
+            let (sender, archive) = mpsc::channel(1);
+            tokio::spawn(async move {
+                let mut files = Files::new();
+                for (node, result) in profiles.await {
+                    let texts = result
+                        .unwrap_or_else(|reason| [("error".to_owned(), reason + "\n")].into())
+                        .into_iter();
+                    files.extend(texts.map(|(kind, text)| {
+                        (format!("profile-{node}-{kind}.txt"), text.into_bytes())
+                    }));
+                }
+                if let Ok(packed) = pack(files) {
+                    // Whoever asked may be gone.
+                    let _ = sender.send(packed.into()).await;
+                }
+            });
+            archive
+        })?;
+    let kind = HeaderValue::from_static("application/zip");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_duration_and_ignores_profiler_type() {
+        let time =
+            |query| requested_duration(&Query::parse(query).unwrap()).map_err(|error| error.code);
+        let seconds = |seconds| Ok(Duration::from_secs(seconds));
+        assert_eq!(time("profilerType=cpu,mem,block&duration=3s"), seconds(3));
+        assert_eq!(time("profilerType=cpu"), seconds(10));
+        let too_long = "profilerType=cpu&duration=1h";
+        assert_eq!(time(too_long), Err(ErrorCode::XMinioAdminInvalidArgument));
+    }
+}

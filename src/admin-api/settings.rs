@@ -1,0 +1,438 @@
+//! Settings that change while nodes run, as operators write them: `api requests_max=64`.
+
+mod import;
+mod schema;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Write};
+
+use s3_types::{ErrorCode, S3Error};
+
+use crate::http_client::is_link_local_endpoint;
+pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED};
+pub use schema::{SUBSYSTEMS, SettingKey, Subsystem};
+
+/// What the only one of a subsystem is called, or the first of several.
+pub(crate) const DEFAULT_TARGET: &str = "_";
+
+/// What operators set. All else is as it is by default.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Settings(BTreeMap<Section, Values>);
+
+/// What is set of a section.
+pub(crate) type Values = BTreeMap<&'static SettingKey, String>;
+
+/// A subsystem, or one of several: `identity_openid:dex`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Section {
+    pub(crate) subsystem: &'static Subsystem,
+    pub(crate) target: String,
+}
+
+pub(crate) fn config_error(message: impl Into<String>) -> S3Error {
+    S3Error::new(ErrorCode::XMinioConfigError, message.into())
+}
+
+impl Section {
+    /// The only one, or the one without a name.
+    pub(crate) fn default_for(subsystem: &'static Subsystem) -> Self {
+        Self {
+            subsystem,
+            target: DEFAULT_TARGET.to_owned(),
+        }
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, S3Error> {
+        let (name, target) = text.split_once(':').unwrap_or((text, DEFAULT_TARGET));
+        let subsystem = SUBSYSTEMS.iter().find(|def| def.name == name);
+        let subsystem =
+            subsystem.ok_or_else(|| config_error(format!("unknown sub-system {name}")))?;
+        let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        if target != DEFAULT_TARGET && !subsystem.multiple_targets {
+            return Err(config_error(format!(
+                "there is but one {name}, without a name"
+            )));
+        }
+        if target.is_empty() || !target.bytes().all(legal) {
+            return Err(config_error(format!(
+                "{target:?} is no name of letters, digits, '-' and '_'"
+            )));
+        }
+        Ok(Self {
+            subsystem,
+            // As variables have it, which are all in upper case.
+            target: target.to_lowercase(),
+        })
+    }
+
+    pub(crate) fn key(&self, name: &str) -> Result<&'static SettingKey, S3Error> {
+        let Subsystem {
+            name: subsystem,
+            keys,
+            ..
+        } = self.subsystem;
+        keys.iter().find(|key| key.name == name).ok_or_else(|| {
+            let known: Vec<&str> = keys.iter().map(|key| key.name).collect();
+            let known = known.join(", ");
+            config_error(format!(
+                "unknown key {name} of sub-system {subsystem}, which has {known}"
+            ))
+        })
+    }
+
+    /// The variable that says the same, without its prefix.
+    pub(crate) fn env_name(&self, key: &SettingKey) -> String {
+        let name = format!("{}_{}", self.subsystem.name, key.name).to_uppercase();
+        match self.target.as_str() {
+            DEFAULT_TARGET => name,
+            target => format!("{name}_{}", target.to_uppercase()),
+        }
+    }
+}
+
+impl fmt::Display for Section {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.subsystem.name)?;
+        match self.target.as_str() {
+            DEFAULT_TARGET => Ok(()),
+            target => write!(f, ":{target}"),
+        }
+    }
+}
+
+impl Settings {
+    /// Reads what the ledger has. A newer version may have written it: what is not known here is not heard.
+    pub fn from_stored(text: &str) -> Self {
+        let mut settings = Self::default();
+        for line in text.lines() {
+            let (name, rest) = line.split_once(' ').unwrap_or((line, ""));
+            for (key, value) in parse_pairs(rest).unwrap_or_default() {
+                if let Ok(section) = Section::parse(name)
+                    && let Ok(key) = section.key(&key)
+                {
+                    settings.0.entry(section).or_default().insert(key, value);
+                }
+            }
+        }
+        settings
+    }
+
+    /// Reads lines of a subsystem each; those that begin with `#` are for people.
+    pub fn parse(text: &str) -> Result<Self, S3Error> {
+        let mut settings = Self::default();
+        settings.set_all(text)?;
+        Ok(settings)
+    }
+
+    /// Sets what such lines say, and leaves all else as it is.
+    pub(crate) fn set_all(&mut self, text: &str) -> Result<(), S3Error> {
+        content_lines(text).try_for_each(|line| self.set(line))
+    }
+
+    /// Likewise, one line.
+    pub(crate) fn set(&mut self, line: &str) -> Result<(), S3Error> {
+        let (name, rest) = split_section(line);
+        let section = Section::parse(name)?;
+        let pairs = parse_pairs(rest)?;
+        if pairs.is_empty() {
+            return Err(config_error(format!(
+                "sub-system {name} needs a key and a value"
+            )));
+        }
+        let values = self.0.entry(section.clone()).or_default();
+        for (name, value) in pairs {
+            let key = section.key(&name)?;
+            if ENDPOINT_KEYS.contains(&key.name) && is_link_local_endpoint(&value) {
+                return Err(config_error(format!(
+                    "{section} {name}: link-local addresses are never asked"
+                )));
+            }
+            match value.is_empty() || value == key.default {
+                true => values.remove(key),
+                false => values.insert(key, value),
+            };
+        }
+        self.0.retain(|_, values| !values.is_empty());
+        Ok(())
+    }
+
+    /// Has all of a subsystem be as by default, or only the keys that are named behind it.
+    pub(crate) fn reset(&mut self, line: &str) -> Result<(), S3Error> {
+        let mut words = line.split_whitespace();
+        let section = Section::parse(words.next().unwrap_or_default())?;
+        let keys = words.map(|name| section.key(name));
+        let keys: Vec<&SettingKey> = keys.collect::<Result<_, _>>()?;
+        let values = self.0.entry(section).or_default();
+        values.retain(|key, _| !keys.is_empty() && !keys.contains(key));
+        self.0.retain(|_, values| !values.is_empty());
+        Ok(())
+    }
+
+    /// Puts the secrets of `old` where whoever set these gave back what they were told instead.
+    pub(crate) fn restore_secrets(&mut self, old: &Self) -> Result<(), S3Error> {
+        for (section, values) in &mut self.0 {
+            for (key, value) in values {
+                if key.may_be_secret() && value == REDACTED {
+                    let stored = old.section(section).and_then(|values| values.get(key));
+                    let unknown =
+                        || config_error(format!("{section} {}: {REDACTED} is no secret", key.name));
+                    value.clone_from(stored.ok_or_else(unknown)?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Says what is wrong in the words of settings and not of variables.
+    pub(crate) fn replace_env_names(&self, message: &str) -> String {
+        let defaults = SUBSYSTEMS.iter().map(Section::default_for);
+        let sections: BTreeSet<Section> = self.0.keys().cloned().chain(defaults).collect();
+        let mut names: Vec<(String, String)> = Vec::new();
+        for section in &sections {
+            let keys = section.subsystem.keys.iter();
+            names.extend(keys.map(|key| {
+                let variable = format!("MINIO_{}", section.env_name(key));
+                (variable, format!("{section} {}", key.name))
+            }));
+        }
+        // One may begin as another does.
+        names.sort_by_key(|(variable, _)| Reverse(variable.len()));
+        let replace =
+            |message: String, (variable, name): &(String, String)| message.replace(variable, name);
+        names.iter().fold(message.to_owned(), replace)
+    }
+
+    /// All that is set, without what is secret.
+    pub(crate) fn to_redacted_string(&self) -> String {
+        let lines = self.0.iter().map(|(section, values)| {
+            let values = values.iter();
+            let values = values.map(|(key, value)| (key.name, key.redact(value)));
+            format_line(section, values) + "\n"
+        });
+        lines.collect()
+    }
+
+    /// What is set of a section; `None` if nothing is.
+    pub(crate) fn section(&self, section: &Section) -> Option<&Values> {
+        self.0.get(section)
+    }
+
+    /// All of a subsystem of which something is set.
+    pub(crate) fn sections(&self, subsystem: &'static Subsystem) -> impl Iterator<Item = &Section> {
+        let all = self.0.keys();
+        all.filter(move |section| section.subsystem == subsystem)
+    }
+
+    /// These without what they say of audits whose endpoints variables name: whoever may change settings is among the audited.
+    #[must_use]
+    pub fn without_env_audit_targets(mut self, is_set: impl Fn(&str) -> bool) -> Self {
+        self.0.retain(|section, _| {
+            let mut variables = section
+                .subsystem
+                .keys
+                .iter()
+                .map(|key| section.env_name(key));
+            !variables.any(|name| name.starts_with("AUDIT_WEBHOOK_ENDPOINT") && is_set(&name))
+        });
+        self
+    }
+
+    /// The variables that would say the same, without their prefix.
+    pub fn to_env(&self) -> BTreeMap<String, String> {
+        let mut variables = BTreeMap::new();
+        for (section, values) in &self.0 {
+            for (key, value) in values {
+                variables.insert(section.env_name(key), value.clone());
+            }
+        }
+        variables
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (section, values) in &self.0 {
+            let values = values.iter().map(|(key, value)| (key.name, value.as_str()));
+            writeln!(f, "{}", format_line(section, values))?;
+        }
+        Ok(())
+    }
+}
+
+/// One section as it is written.
+pub(crate) fn format_line<'a>(
+    section: &Section,
+    values: impl Iterator<Item = (&'a str, &'a str)>,
+) -> String {
+    let mut line = section.to_string();
+    for (name, value) in values {
+        let quote = if value.contains(char::is_whitespace) {
+            "\""
+        } else {
+            ""
+        };
+        // To write to a text cannot fail.
+        let _ = write!(line, " {name}={quote}{value}{quote}");
+    }
+    line
+}
+
+/// Reads `a=1 b="two words"`. Shells take quotes away: a word that is no such pair belongs to the value before it.
+fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
+    if text.contains('\n') {
+        // It would be two settings when it is read again.
+        return Err(config_error("a value has no more than one line"));
+    }
+    let mut pairs: Vec<(String, String)> = Vec::new();
+    let mut is_quoted = false;
+    let words = text.split(|letter: char| {
+        is_quoted ^= letter == '"';
+        letter.is_whitespace() && !is_quoted
+    });
+    let is_name = |name: &str| {
+        let legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        !name.is_empty() && name.bytes().all(legal)
+    };
+    for word in words.filter(|word| !word.is_empty()) {
+        let pair = word.split_once('=').filter(|(name, _)| is_name(name));
+        match (pair, pairs.last_mut()) {
+            (Some((name, value)), _) => pairs.push((name.to_owned(), value.replace('"', ""))),
+            (None, Some((_, value))) => {
+                value.push(' ');
+                value.push_str(&word.replace('"', ""));
+            }
+            (None, None) => return Err(config_error(format!("{word:?} is not KEY=VALUE"))),
+        }
+    }
+    match text.matches('"').count() % 2 {
+        0 => Ok(pairs),
+        _ => Err(config_error("a quotation mark is missing")),
+    }
+}
+
+/// The lines that say something.
+fn content_lines(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// A line's section, and its pairs.
+fn split_section(line: &str) -> (&str, &str) {
+    line.split_once(char::is_whitespace).unwrap_or((line, ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error_message(result: Result<impl Sized, S3Error>) -> String {
+        let error = result.err().unwrap();
+        assert_eq!(error.code, ErrorCode::XMinioConfigError);
+        error.message.into_owned()
+    }
+
+    #[test]
+    fn parses_quoted_and_unquoted_values() {
+        let mut settings = Settings::parse("# api requests_max=1\n\napi requests_max=64").unwrap();
+        settings
+            .set("identity_openid comment=\"two  words\" display_name=the staff claim_name=\"a=b\"")
+            .unwrap();
+        settings
+            .set("api requests_deadline=5s requests_max=65")
+            .unwrap();
+        let text = "api requests_deadline=5s requests_max=65\n\
+            identity_openid claim_name=a=b comment=\"two  words\" display_name=\"the staff\"\n";
+        assert_eq!(settings.to_string(), text);
+        assert!(Settings::parse(text).unwrap() == settings);
+        let newer = format!("{text}api sooner=1\nscanner:a speed=fast\ntides high=\"at noon\"\n");
+        assert!(Settings::from_stored(&newer) == settings);
+        let variables = settings.to_env();
+        assert_eq!(variables["API_REQUESTS_MAX"], "65");
+        assert_eq!(variables["IDENTITY_OPENID_CLAIM_NAME"], "a=b");
+    }
+
+    #[test]
+    fn secrets_are_redacted_and_restored() {
+        let text = "identity_ldap lookup_bind_password=hush server_addr=a\n\
+                    identity_plugin url=http://me:hush@b/\nidentity_openid config_url=http://c/d@e";
+        let mut settings = Settings::parse(text).unwrap();
+        let redacted = settings.to_redacted_string();
+        assert!(
+            !redacted.contains("hush") && redacted.contains("d@e"),
+            "{redacted}"
+        );
+        let old = settings.clone();
+        settings.set_all(&redacted).unwrap();
+        settings.restore_secrets(&old).unwrap();
+        assert!(
+            settings == old,
+            "whoever gives back what they were told changes nothing"
+        );
+        let mut settings = Settings::parse(&redacted).unwrap();
+        let message = "identity_ldap lookup_bind_password: *redacted* is no secret";
+        assert_eq!(
+            error_message(settings.restore_secrets(&Settings::default())),
+            message
+        );
+    }
+
+    #[test]
+    fn target_names_are_case_insensitive() {
+        let text = "identity_openid:Staff client_id=a\nidentity_openid client_id=b\n\
+            identity_openid:staff comment=ours";
+        let settings = Settings::parse(text).unwrap();
+        let names = ["CLIENT_ID", "CLIENT_ID_STAFF", "COMMENT_STAFF"];
+        let names = names.map(|name| format!("IDENTITY_OPENID_{name}"));
+        assert!(settings.to_env().keys().eq(&names));
+        let message = "MINIO_IDENTITY_OPENID_CONFIG_URL_STAFF: set, but no MINIO_IDENTITY_OPENID_CLIENT_ID: give both";
+        let expected =
+            "identity_openid:staff config_url: set, but no identity_openid client_id: give both";
+        assert_eq!(settings.replace_env_names(message), expected);
+    }
+
+    #[test]
+    fn errors_name_the_invalid_part() {
+        for (text, message) in [
+            (
+                "notify_webhook endpoint=x",
+                "unknown sub-system notify_webhook",
+            ),
+            (
+                "scanner cycle=1m",
+                "unknown key cycle of sub-system scanner, which has speed",
+            ),
+            ("api", "sub-system api needs a key and a value"),
+            ("api requests_max", "\"requests_max\" is not KEY=VALUE"),
+            ("api requests_max=\"1", "a quotation mark is missing"),
+            (
+                "api:a requests_max=1",
+                "there is but one api, without a name",
+            ),
+        ] {
+            assert_eq!(error_message(Settings::parse(text)), message, "{text}");
+        }
+        let mut settings = Settings::default();
+        assert_eq!(
+            error_message(settings.reset("etcd")),
+            "unknown sub-system etcd"
+        );
+        let two = settings.set("site region=\"a\nscanner speed=fast\"");
+        assert_eq!(error_message(two), "a value has no more than one line");
+    }
+
+    #[test]
+    fn reset_restores_defaults() {
+        let text = "api requests_max=64 requests_deadline=5s\nheal bitrotscan=on";
+        let mut settings = Settings::parse(text).unwrap();
+        settings.reset("heal").unwrap();
+        settings.reset("api requests_max").unwrap();
+        assert_eq!(settings.to_string(), "api requests_deadline=5s\n");
+        settings.set("api requests_deadline=10s").unwrap();
+        assert!(
+            settings == Settings::default(),
+            "which is what it is by default"
+        );
+        settings.reset("api").unwrap();
+    }
+}

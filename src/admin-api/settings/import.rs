@@ -1,0 +1,120 @@
+//! What `config export` wrote, here or on MinIO. That one writes every setting that it has, whether anybody set it or not.
+
+use s3_types::S3Error;
+
+use super::{
+    Section, Settings, config_error, content_lines, format_line, parse_pairs, split_section,
+};
+
+/// What MinIO exports where nobody has set anything, as the releases of August 2023 and January 2025 do.
+const MINIO_DEFAULTS: &str = "
+api cluster_deadline=10s cors_allow_origin=* remote_transport_deadline=2h list_quorum=strict replication_priority=auto
+api replication_max_workers=500 replication_max_lrg_workers=10 transition_workers=100 delete_cleanup_interval=5m odirect=on
+api gzip_objects=off root_access=on sync_events=off object_max_versions=9223372036854775807
+audit_webhook batch_size=1
+batch replication_workers_wait=0ms keyrotation_workers_wait=0ms expiration_workers_wait=0ms
+drive max_timeout=30s
+heal bitrotscan=off max_sleep=250ms max_io=100
+ilm transition_workers=100 expiration_workers=100
+logger_webhook batch_size=1
+scanner alert_excess_versions=100 alert_excess_folders=50000
+storage_class rrs=EC:1 optimize=availability
+";
+/// They are of MinIO's console, and of its maker's support: nothing is lost with them.
+const IGNORED_SUBSYSTEMS: [&str; 3] = ["browser", "callhome", "subnet"];
+
+/// One setting of an export.
+struct ExportEntry<'a> {
+    section: &'a str,
+    key: String,
+    value: String,
+}
+
+impl ExportEntry<'_> {
+    fn is_known(&self) -> bool {
+        Section::parse(self.section).is_ok_and(|section| section.key(&self.key).is_ok())
+    }
+
+    /// Whether it is no wish of anybody, in an export of MinIO.
+    fn is_ignorable(&self) -> bool {
+        let subsystem = self.section.split(':').next().unwrap_or_default();
+        let pair = format!("{}={}", self.key, self.value);
+        let is_default = MINIO_DEFAULTS.lines().any(|line| {
+            let mut words = line.split(' ');
+            words.next() == Some(subsystem) && words.any(|word| word == pair)
+        });
+        is_default || self.value.is_empty() || IGNORED_SUBSYSTEMS.contains(&subsystem)
+    }
+}
+
+impl Settings {
+    /// Reads an export. Of one of MinIO, which is known by settings that there are not here, only what somebody has set counts: that it
+    /// does not scrub by default must not end scrubs. If any of that cannot be had here, all of it is named, and nothing is taken.
+    pub(crate) fn import(text: &str) -> Result<Self, S3Error> {
+        let mut entries = Vec::new();
+        for (section, rest) in content_lines(text).map(split_section) {
+            let to_entry = |(key, value)| ExportEntry {
+                section,
+                key,
+                value,
+            };
+            entries.extend(parse_pairs(rest)?.into_iter().map(to_entry));
+        }
+        if !entries.iter().any(|it| !it.is_known() && it.is_ignorable()) {
+            return Self::parse(text);
+        }
+        entries.retain(|it| !it.is_ignorable());
+        let unknown = entries.iter().filter(|it| !it.is_known());
+        let unknown: Vec<_> = unknown
+            .map(|it| format!("{} {}", it.section, it.key))
+            .collect();
+        if !unknown.is_empty() {
+            let unknown = unknown.join(", ");
+            return Err(config_error(format!(
+                "there are no such settings here; take them out, if you can do without: {unknown}"
+            )));
+        }
+        let mut settings = Self::default();
+        for it in &entries {
+            let pair = (it.key.as_str(), it.value.as_str());
+            settings.set(&format_line(
+                &Section::parse(it.section)?,
+                [pair].into_iter(),
+            ))?;
+        }
+        Ok(settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// By the release of January 2025, after `config set api requests_max=99`; shortened.
+    const EXPORTED: &str = include_str!("exported-by-minio.txt");
+
+    fn imported(text: &str) -> Result<String, String> {
+        let settings = Settings::import(text).map_err(|error| error.message.into_owned())?;
+        Ok(settings.to_string())
+    }
+
+    #[test]
+    fn imports_only_non_default_minio_settings() {
+        assert_eq!(imported(EXPORTED), Ok("api requests_max=99\n".to_owned()));
+        let audit = "audit_webhook:a endpoint=http://audit proxy= batch_size=1";
+        let with_audit = imported(&format!("{EXPORTED}{audit}")).unwrap();
+        assert!(with_audit.ends_with("audit_webhook:a endpoint=http://audit\n"));
+        let native = "heal bitrotscan=off\n";
+        assert_eq!(imported(native), Ok(native.to_owned()));
+    }
+
+    #[test]
+    fn rejects_unsupported_non_default_settings() {
+        let customized = EXPORTED.replace("root_access=on", "root_access=off") + "etcd endpoints=a";
+        let reason = imported(&customized).unwrap_err();
+        assert!(
+            reason.ends_with(": api root_access, etcd endpoints"),
+            "{reason}"
+        );
+    }
+}

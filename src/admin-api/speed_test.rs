@@ -1,0 +1,171 @@
+//! How fast objects, drives and the network are.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use s3_types::{ErrorCode, Query, S3Error};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use types::parse_duration;
+
+use crate::context::{AdminContext, AdminResponse};
+
+/// What is measured.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SpeedTestRequest {
+    /// Objects, written and read through all nodes.
+    Objects(ObjectTestParams),
+    /// Files on the drives of all nodes.
+    Drives(DriveTestParams),
+    /// What each node gets from all others, for so long.
+    Network(Duration),
+}
+
+/// How objects are measured.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectTestParams {
+    /// Bytes of an object.
+    pub size: u64,
+    /// How long each node writes, and reads.
+    #[serde(rename = "time")]
+    pub duration: Duration,
+    /// Objects under way at once in each node.
+    #[serde(rename = "at_once")]
+    pub concurrency: usize,
+    /// Whether it is measured again with more at once, as long as that is faster.
+    #[serde(rename = "tune")]
+    pub autotune: bool,
+}
+
+/// How drives are measured.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DriveTestParams {
+    /// Bytes of a file: one for each drive.
+    pub size: u64,
+    /// Bytes written and read at once.
+    #[serde(rename = "block")]
+    pub block_size: usize,
+    /// Whether the drives of a node take turns.
+    #[serde(rename = "in_turn")]
+    pub serial: bool,
+}
+
+/// What can be measured: what was begun is finished, and nobody wants to wait for hours.
+const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
+const DURATION_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(600);
+const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
+const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
+
+impl SpeedTestRequest {
+    /// What a request to measure wants; `what` ends its path. Where it says nothing: what `mc` does.
+    pub(crate) fn parse(kind: &str, query: &Query) -> Result<Self, S3Error> {
+        let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
+        let number = |name: &str, default: u64| match value(name) {
+            Some(value) => value.parse().unwrap_or(u64::MAX),
+            None => default,
+        };
+        let usize_param = |name: &str, default| usize::try_from(number(name, default)).unwrap_or(0);
+        let duration = value("duration").map_or(Some(Duration::from_secs(10)), parse_duration);
+        let duration = duration.unwrap_or_default();
+        let is_set = |name: &str| value(name) == Some("true");
+        let (request, is_valid) = match kind {
+            "net" => (Self::Network(duration), DURATION_RANGE.contains(&duration)),
+            "drive" => {
+                let (size, block_size) = (
+                    number("filesize", 1 << 30),
+                    usize_param("blocksize", 4 << 20),
+                );
+                let serial = is_set("serial");
+                let files = DriveTestParams {
+                    size,
+                    block_size,
+                    serial,
+                };
+                let is_valid = SIZE_RANGE.contains(&size) && BLOCK_SIZE_RANGE.contains(&block_size);
+                (Self::Drives(files), is_valid)
+            }
+            _ => {
+                let (size, concurrency) = (number("size", 64 << 20), usize_param("concurrent", 32));
+                let autotune = is_set("autotune");
+                let params = ObjectTestParams {
+                    size,
+                    duration,
+                    concurrency,
+                    autotune,
+                };
+                let is_valid = SIZE_RANGE.contains(&size)
+                    && DURATION_RANGE.contains(&duration)
+                    && CONCURRENCY_RANGE.contains(&concurrency);
+                (Self::Objects(params), is_valid)
+            }
+        };
+        match is_valid {
+            true => Ok(request),
+            false => Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+        }
+    }
+}
+
+/// Takes what a client sends to measure its own line. It needs no signature, since nobody reads it.
+pub(crate) async fn discard_body(mut body: Incoming) -> Result<(), S3Error> {
+    let drain = async { while let Some(Ok(_)) = body.frame().await {} };
+    timeout(*DURATION_RANGE.end(), drain)
+        .await
+        .map_err(|_| ErrorCode::RequestTimeout.into())
+}
+
+/// Measures it, and tells.
+pub(crate) fn run(request: SpeedTestRequest, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    ctx.streams
+        .stream_lines(|| ctx.deployment.speed_test(request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(kind: &str, query: &str) -> Option<SpeedTestRequest> {
+        SpeedTestRequest::parse(kind, &Query::parse(query).unwrap()).ok()
+    }
+
+    #[test]
+    fn rejects_out_of_range_parameters() {
+        let params = |size, seconds, concurrency, autotune| {
+            let duration = Duration::from_secs(seconds);
+            Some(SpeedTestRequest::Objects(ObjectTestParams {
+                size,
+                duration,
+                concurrency,
+                autotune,
+            }))
+        };
+        assert_eq!(parse("", ""), params(64 << 20, 10, 32, false));
+        let all = "size=4096&duration=1m&concurrent=8&autotune=true&bucket=";
+        assert_eq!(parse("object", all), params(4096, 60, 8, true));
+        for invalid in [
+            "size=0",
+            "size=x",
+            "size=99999999999",
+            "duration=10",
+            "duration=1ms",
+            "concurrent=1000",
+        ] {
+            assert_eq!(parse("object", invalid), None, "{invalid}");
+        }
+        let (size, block_size, serial) = (1 << 20, 4096, true);
+        let files = SpeedTestRequest::Drives(DriveTestParams {
+            size,
+            block_size,
+            serial,
+        });
+        assert_eq!(
+            parse("drive", "filesize=1048576&blocksize=4096&serial=true"),
+            Some(files)
+        );
+        assert_eq!(parse("drive", "blocksize=1"), None);
+        assert_eq!(parse("net", "duration=0"), None);
+    }
+}

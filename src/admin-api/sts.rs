@@ -1,0 +1,404 @@
+//! Temporary credentials, as clients of AWS's Security Token Service ask for them.
+//!
+//! Such a session costs the ledger nothing: its token says what it is (`auth::Session`), and any node takes it at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{
+    Action, ConditionValues, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session,
+    Verified,
+};
+use cluster_state::{ClusterState, Command, Credential, Principal, State};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderName, SERVER};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response};
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
+use iam::{
+    ClientConnection, ExternalLogin, Iam, LDAP_PROVIDER, REQUEST_ID, RequestInfo, admission_of,
+    new_request_id, request_span,
+};
+use s3_types::{Domains, ErrorCode, GrantType, NewSession, Query, S3Error, assume_role_result};
+use sha2::{Digest, Sha256};
+use tracing::Instrument;
+use types::Timestamp;
+
+use crate::certificate;
+use crate::context::{AdminResponse, map_propose_error};
+use crate::handler::{now, read_body};
+use crate::ldap::LdapProvider;
+use crate::oidc::{self, OidcProvider};
+use crate::plugin::{self, IdentityPlugin};
+use crate::sts_request::{AuthMethod, StsRequest};
+
+const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
+/// The longest form, with its policy.
+const FORM_MAX: usize = 16 * 1024;
+/// How long a session may last: from a quarter of an hour to a year.
+pub const SESSION_DURATION_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(900)..=Duration::from_secs(31_536_000);
+const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
+
+/// Who else says who somebody is.
+#[derive(Default)]
+pub struct IdentityProviders {
+    /// The providers whose tokens count.
+    pub oidc: Vec<OidcProvider>,
+    /// The directory whose passwords do.
+    pub ldap: Option<Arc<LdapProvider>>,
+    /// The service of the operator's own, which knows other tokens.
+    pub plugin: Option<IdentityPlugin>,
+    /// Whether clients are asked for certificates.
+    pub certificates: bool,
+}
+
+impl IdentityProviders {
+    /// What they are called in the names of their guests.
+    fn names(&self) -> BTreeSet<String> {
+        let singles = [
+            (LDAP_PROVIDER, self.ldap.is_some()),
+            (plugin::PROVIDER_NAME, self.plugin.is_some()),
+            (certificate::PROVIDER_NAME, self.certificates),
+        ];
+        let singles = singles.into_iter().filter(|(_, is_enabled)| *is_enabled);
+        let singles = singles.map(|(name, _)| name.to_owned());
+        singles
+            .chain(self.oidc.iter().map(OidcProvider::provider_name))
+            .collect()
+    }
+}
+
+/// Who gets a session.
+struct Authenticated {
+    grant: GrantType,
+    owner: Owner,
+    /// What policies may ask of them.
+    claims: BTreeMap<String, Vec<String>>,
+    /// The intent by which they were let in.
+    state: Arc<State>,
+    /// When it ends at the latest.
+    max_expiry: Option<Timestamp>,
+}
+
+/// Gives out temporary credentials.
+pub struct StsHandler {
+    iam: Arc<Iam>,
+    cluster_state: Arc<ClusterState>,
+    fixed_duration: Option<Duration>,
+    providers: IdentityProviders,
+}
+
+impl StsHandler {
+    /// By what this ledger holds. Sessions last for `life`, or as long as is asked for. From now on `access` believes in these `others`.
+    pub fn new(
+        iam: Arc<Iam>,
+        cluster_state: Arc<ClusterState>,
+        fixed_duration: Option<Duration>,
+        providers: IdentityProviders,
+    ) -> Self {
+        iam.set_enabled_providers(providers.names());
+        Self {
+            iam,
+            cluster_state,
+            fixed_duration,
+            providers,
+        }
+    }
+
+    /// Whether a request is for this service and not for S3, with which it shares its address.
+    pub fn handles<B>(request: &Request<B>) -> bool {
+        let query = request.uri().query().unwrap_or_default();
+        let names = query.split('&').map(|pair| pair.split('=').next());
+        let names: Vec<&str> = names.flatten().collect();
+        let content_type = request.headers().get(CONTENT_TYPE);
+        let is_form = content_type
+            .is_some_and(|content_type| content_type.as_bytes().starts_with(FORM_CONTENT_TYPE));
+        let is_for_root = request.method() == Method::POST && request.uri().path() == "/";
+        is_for_root && (names.contains(&"Action") || is_form && !names.contains(&"delete"))
+    }
+
+    /// Answers one request.
+    pub async fn call(
+        &self,
+        request: Request<Incoming>,
+        caller: ClientConnection,
+    ) -> AdminResponse {
+        let (parts, incoming) = request.into_parts();
+        let id = new_request_id();
+        let (span, id) = (request_span(id), id.to_string());
+        let mut served = RequestInfo::default();
+        let result = self.issue_credentials(&parts, incoming, caller, &id, &mut served);
+        let result = result.instrument(span).await;
+        let error_status = result.as_ref().err().map(|error| error.code.status());
+        served.record_error(result.as_ref().err(), &parts);
+        let document = result.unwrap_or_else(|error| error.to_sts_xml(&id));
+        let mut response = Response::new(Either::Left(Full::from(document)));
+        response.extensions_mut().insert(served);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/xml"));
+        headers.insert(SERVER, HeaderValue::from_static("Sarsen"));
+        if let Ok(id) = HeaderValue::from_str(&id) {
+            headers.insert(REQUEST_ID, id);
+        }
+        if let Some(status) = error_status {
+            // What is left of a body would be taken for the next request.
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            *response.status_mut() = status;
+        }
+        response
+    }
+
+    async fn issue_credentials(
+        &self,
+        parts: &Parts,
+        body: Incoming,
+        caller: ClientConnection,
+        id: &str,
+        served: &mut RequestInfo,
+    ) -> Result<String, S3Error> {
+        let (body, now) = (read_body(body, FORM_MAX).await?, now());
+        let text = str::from_utf8(&body).map_err(|_| ErrorCode::InvalidParameterValue)?;
+        let query = parts.uri.query().unwrap_or_default();
+        let form = Query::parse(&format!("{query}&{text}"))?;
+        let request = StsRequest::parse(&form)?;
+        let duration = self.fixed_duration.unwrap_or(request.duration);
+        let mut context = iam::base_conditions(&parts.headers, caller, now);
+        context.set("sts:DurationSeconds", duration.as_secs().to_string());
+        match (parts.extensions.get::<ExternalLogin>(), &request.auth) {
+            (Some(external), AuthMethod::Ldap(login, _)) => external.begin(login),
+            (Some(external), AuthMethod::CustomToken(..)) => external.begin(""),
+            _ => {}
+        }
+        let authenticated =
+            self.authenticate(&request.auth, (parts, &body), context, (caller, now));
+        let authenticated = authenticated.await.inspect_err(|error| {
+            served.failed_login = match (error.code, &request.auth) {
+                (_, AuthMethod::Signature) => None,
+                (ErrorCode::AccessDenied, AuthMethod::Ldap(login, _)) => Some(login.clone()),
+                (ErrorCode::AccessDenied, _) => Some(String::new()),
+                _ => None,
+            };
+        })?;
+        admission_of(parts)?.mark_authenticated();
+        let name = Credential::random().map_err(|_| ErrorCode::InternalError)?;
+        let expiry = expiry_after(now, duration);
+        let expiry = authenticated
+            .max_expiry
+            .map_or(expiry, |max_expiry| max_expiry.min(expiry));
+        let since = authenticated
+            .state
+            .identities
+            .sessions_since(&authenticated.owner, request.revoke_type.as_deref());
+        let session = Session {
+            access_key: name.access_key,
+            owner: authenticated.owner,
+            generation: since.ok_or(ErrorCode::InvalidClientTokenId)?,
+            expires_ms: expiry.as_millis(),
+            policy: request.policy,
+            revoke_type: request.revoke_type,
+            claims: authenticated.claims,
+        };
+        let key = self.cluster_state.session_key(now).await;
+        let (key_id, key) = key.map_err(|error| map_propose_error(&error))?;
+        let (token, secret) = key.issue(key_id, &session);
+        self.iam.sessions().record(&session, now);
+        tracing::debug!(owner = ?session.owner, session = session.access_key, ?duration, "a session begins");
+        let federated = match (&session.owner, authenticated.grant) {
+            // As MinIO writes it.
+            (Owner::Federated(name, _), GrantType::CustomToken) => Some(name.replacen('=', ":", 1)),
+            (Owner::Federated(name, _), _) => name.split_once('=').map(|(_, name)| name.to_owned()),
+            (Owner::Root | Owner::User(_), _) => None,
+        };
+        let credentials = NewSession {
+            access_key: &session.access_key,
+            secret_key: secret.reveal(),
+            token: &token,
+            expiration: expiry,
+            grant: authenticated.grant,
+            subject: federated.as_deref(),
+        };
+        Ok(assume_role_result(&credentials, id))
+    }
+
+    /// Who shows this.
+    async fn authenticate(
+        &self,
+        method: &AuthMethod,
+        (parts, body): (&Parts, &[u8]),
+        mut context: ConditionValues,
+        (caller, now): (ClientConnection, Timestamp),
+    ) -> Result<Authenticated, S3Error> {
+        self.iam.check_staleness()?;
+        let mut claims = BTreeMap::new();
+        let (grant, owner, max_expiry) = match method {
+            AuthMethod::Signature => {
+                let (owner, state) = self.verify_signature(parts, body, context, now).await?;
+                return Ok(Authenticated {
+                    grant: GrantType::Role,
+                    owner,
+                    claims: BTreeMap::new(),
+                    state,
+                    max_expiry: None,
+                });
+            }
+            AuthMethod::Oidc(credentials, grant) => {
+                let state = self.cluster_state.view();
+                let federated =
+                    oidc::authenticate(&self.providers.oidc, credentials, &state.identities, now)
+                        .await?;
+                claims = federated.claims;
+                for (key, values) in &claims {
+                    values.iter().for_each(|value| context.set(key, value));
+                }
+                if self.iam.denies_web_identity(&federated.owner, context) {
+                    return Err(ErrorCode::AccessDenied.into());
+                }
+                (*grant, federated.owner, None)
+            }
+            AuthMethod::Ldap(login, password) => {
+                let user = self
+                    .authenticate_ldap(login, password, (caller, now))
+                    .await?;
+                (GrantType::Ldap, user, None)
+            }
+            AuthMethod::Certificate if !self.providers.certificates => {
+                return Err(S3Error::not_implemented(
+                    "AssumeRoleWithCertificate without IDENTITY_TLS_ENABLE",
+                ));
+            }
+            AuthMethod::Certificate => {
+                let (federated, max_expiry) =
+                    certificate::authenticate(parts.extensions.get(), now)?;
+                (GrantType::Certificate, federated, Some(max_expiry))
+            }
+            AuthMethod::CustomToken(token, role) => {
+                let not_configured = || S3Error::not_implemented("A custom token without a plugin");
+                let plugin = self.providers.plugin.as_ref().ok_or_else(not_configured)?;
+                let (federated, duration) = plugin.authenticate(token, role.as_deref()).await?;
+                (
+                    GrantType::CustomToken,
+                    federated,
+                    Some(expiry_after(now, duration)),
+                )
+            }
+        };
+        Ok(Authenticated {
+            grant,
+            owner,
+            claims,
+            state: self.cluster_state.view(),
+            max_expiry,
+        })
+    }
+
+    /// Whom the directory knows by this password. The ledger learns of them if they may do anything.
+    async fn authenticate_ldap(
+        &self,
+        login: &str,
+        password: &SecretKey,
+        (caller, now): (ClientConnection, Timestamp),
+    ) -> Result<Owner, S3Error> {
+        let ldap = self.providers.ldap.as_ref();
+        let not_configured = || S3Error::not_implemented("LDAP without a directory");
+        let ldap = ldap.ok_or_else(not_configured)?;
+        let ldap_user = ldap.authenticate(login, password, caller.address).await?;
+        let state = self.cluster_state.view();
+        if state
+            .identities
+            .ldap_policies(&ldap_user.dn, &ldap_user.groups)
+            .is_empty()
+        {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        let owner = Owner::User(ldap_user.dn.clone());
+        let principal = Principal::Tenant(ldap_user.dn.clone());
+        if let Some(change) = ldap_user.into_change(&state.identities) {
+            let now_ms = now.as_millis();
+            let proposed = self
+                .cluster_state
+                .propose_as(principal, Command::Identity { change, now_ms });
+            proposed.await.map_err(|error| map_propose_error(&error))?;
+        }
+        Ok(owner)
+    }
+
+    /// Who signed a form, and by which intent. It is nobody but a user themselves, or root: else a session
+    /// could go on for ever by new ones.
+    async fn verify_signature(
+        &self,
+        parts: &Parts,
+        body: &[u8],
+        context: ConditionValues,
+        now: Timestamp,
+    ) -> Result<(Owner, Arc<State>), S3Error> {
+        let mut headers = parts.headers.clone();
+        if !headers.contains_key(AUTHORIZATION) {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        // Clients sign the hash of the body, as for S3, and do not send it.
+        let hash = PayloadHash::Sha256(Sha256::digest(body).into());
+        let text = HeaderValue::try_from(hash.to_text()).map_err(|_| ErrorCode::InternalError)?;
+        headers.entry(CONTENT_SHA256).or_insert(text);
+        let view = RequestView {
+            method: &parts.method,
+            path: parts.uri.path(),
+            query: parts.uri.query().unwrap_or_default(),
+            headers: &headers,
+        };
+        let domains = Domains::default();
+        let identified = self.iam.authenticate(&view, &domains, Endpoint::STS, now);
+        let identified = identified.await.map_err(|error| match error.code {
+            ErrorCode::InvalidAccessKeyId | ErrorCode::InvalidTokenId => {
+                S3Error::new(ErrorCode::InvalidClientTokenId, error.message)
+            }
+            _ => error,
+        })?;
+        let identified = identified.require_sigv4()?;
+        if identified.verified.as_ref().map(Verified::payload) != Some(hash) {
+            return Err(ErrorCode::XAmzContentSHA256Mismatch.into());
+        }
+        if !identified.uses_primary_key() {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        let requester = self.iam.request_context(&identified, || context);
+        requester.authorize_self_service(&identified.state, Action::AssumeRole)?;
+        let user = identified.identity.user();
+        let owner = user.map_or(Owner::Root, |user| Owner::User(user.to_owned()));
+        Ok((owner, identified.state))
+    }
+}
+
+/// The time so much later.
+fn expiry_after(now: Timestamp, duration: Duration) -> Timestamp {
+    let life_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    Timestamp::from_millis(now.as_millis().saturating_add(life_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handles_only_sts_posts_to_root_path() {
+        let form = "application/x-www-form-urlencoded; charset=utf-8";
+        for (method, uri, content_type, expected) in [
+            (Method::POST, "/", form, true),
+            (Method::POST, "/?Action=AssumeRoleWithCertificate", "", true),
+            (Method::POST, "/?delete", form, false),
+            (Method::POST, "/", "multipart/form-data", false),
+            (Method::POST, "/bucket", form, false),
+            (Method::GET, "/", form, false),
+        ] {
+            let request = Request::builder().method(&method).uri(uri);
+            let request = request.header(CONTENT_TYPE, content_type).body(()).unwrap();
+            assert_eq!(
+                StsHandler::handles(&request),
+                expected,
+                "{method} {uri} {content_type}"
+            );
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The names of all actions that may stand in policies.
+
+use crate::action::Action;
+
+/// Actions that are no operation here yet, and may stand in policies all the same: of S3 on buckets and on objects
+/// (Service Authorization Reference), and those of MinIO.
+const EXTRA_BUCKET_ACTIONS: [&str; 14] = [
+    "s3:DeleteBucketCors",
+    "s3:ForceDeleteBucket",
+    "s3:HeadBucket",
+    "s3:ListenBucketNotification",
+    "s3:PutAccelerateConfiguration",
+    "s3:PutBucketCors",
+    "s3:PutBucketLogging",
+    "s3:PutBucketNotification",
+    "s3:PutBucketObjectLockConfiguration",
+    "s3:PutBucketOwnershipControls",
+    "s3:PutBucketPublicAccessBlock",
+    "s3:PutBucketWebsite",
+    "s3:PutLifecycleConfiguration",
+    "s3:PutReplicationConfiguration",
+];
+const EXTRA_OBJECT_ACTIONS: [&str; 12] = [
+    "s3:BypassGovernanceRetention",
+    "s3:GetObjectLegalHold",
+    "s3:GetObjectRetention",
+    "s3:GetObjectVersionForReplication",
+    "s3:PutObjectFanOut",
+    "s3:PutObjectLegalHold",
+    "s3:PutObjectRetention",
+    "s3:ReplicateDelete",
+    "s3:ReplicateObject",
+    "s3:ReplicateTags",
+    "s3:ResetBucketReplicationState",
+    "s3:RestoreObject",
+];
+const EXTRA_SERVER_ACTIONS: &str = "s3:ListenNotification \
+    admin:BandwidthMonitor admin:CancelBatchJob admin:ClusterInfo admin:ConfigUpdate admin:ConsoleLog \
+    admin:DataUsageInfo admin:Decommission admin:DescribeBatchJob \
+    admin:DriveInfo admin:ExportBucketMetadata admin:ExportIAM admin:ForceUnlock admin:GenerateBatchJob \
+    admin:GetBucketQuota admin:GetBucketTarget admin:Heal admin:ImportBucketMetadata admin:ImportIAM \
+    admin:InspectData admin:KMSCreateKey admin:KMSKeyStatus admin:LicenseInfo admin:ListBatchJobs \
+    admin:ListTemporaryAccounts admin:ListTier admin:OBDInfo admin:PoolInfo admin:PoolList admin:Profiling \
+    admin:Prometheus admin:Rebalance admin:ReplicationDiff admin:ServerInfo \
+    admin:ServerTrace admin:ServerUpdate admin:ServiceFreeze admin:ServiceRestart admin:ServiceStop \
+    admin:SetBucketQuota admin:SetBucketTarget admin:SetInfo admin:SetTier admin:SiteReplicationAdd \
+    admin:SiteReplicationDisable admin:SiteReplicationInfo admin:SiteReplicationOperation \
+    admin:SiteReplicationRemove admin:SiteReplicationResync admin:StartBatchJob admin:StorageInfo \
+    admin:TopLocksInfo \
+    kms:API kms:AssignPolicy kms:AuditLog kms:CreateKey kms:DeleteIdentity kms:DeleteKey kms:DeletePolicy \
+    kms:DescribeIdentity kms:DescribePolicy kms:DescribeSelfIdentity kms:ErrorLog kms:GetPolicy kms:ImportKey \
+    kms:KeyStatus kms:ListIdentities kms:ListKeys kms:ListPolicies kms:Metrics kms:SetPolicy kms:Status kms:Version";
+
+/// Pairs of actions where a statement that withholds the first also withholds the second.
+///
+/// The first three pairs are one permission in MinIO. The others reach the same operation by
+/// different routes.
+pub(super) const WITHHELD_TOGETHER: [(Action, Action); 10] = [
+    (Action::AddUserToGroup, Action::RemoveUserFromGroup),
+    (Action::EnableGroup, Action::DisableGroup),
+    (Action::EnableUser, Action::DisableUser),
+    (
+        Action::AttachUserOrGroupPolicy,
+        Action::UpdatePolicyAssociation,
+    ),
+    (
+        Action::UpdatePolicyAssociation,
+        Action::AttachUserOrGroupPolicy,
+    ),
+    (Action::CreateKey, Action::KMSCreateKey),
+    (Action::KMSCreateKey, Action::CreateKey),
+    (Action::KeyStatus, Action::KMSKeyStatus),
+    (Action::KMSKeyStatus, Action::KeyStatus),
+    (Action::Status, Action::KMSKeyStatus),
+];
+
+/// Actions on objects, or on buckets.
+pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str> {
+    let implemented = Action::ALL.iter();
+    let implemented =
+        implemented.filter(move |action| action.is_s3() && action.is_on_object() == on_objects);
+    let extra: &[&str] = match on_objects {
+        true => &EXTRA_OBJECT_ACTIONS,
+        false => &EXTRA_BUCKET_ACTIONS,
+    };
+    implemented
+        .map(|action| action.as_str())
+        .chain(extra.iter().copied())
+}
+
+/// All there are.
+pub(super) fn all() -> impl Iterator<Item = &'static str> {
+    let implemented = Action::ALL.iter().map(|action| action.as_str());
+    let extra = EXTRA_BUCKET_ACTIONS.into_iter().chain(EXTRA_OBJECT_ACTIONS);
+    implemented
+        .chain(extra)
+        .chain(EXTRA_SERVER_ACTIONS.split_whitespace())
+}

@@ -1,0 +1,67 @@
+//! The buckets of a server.
+
+use http::Method;
+use s3_types::{Document, parse_iso8601};
+use serde_json::Value;
+use types::Timestamp;
+
+use crate::admin::AdminRequest;
+use crate::error::Error;
+use crate::request::{ApiRequest, child_text};
+use crate::s3_client::S3Client;
+
+/// Their names, and when they were made.
+pub(crate) async fn list(client: &S3Client) -> Result<Vec<(String, Timestamp)>, Error> {
+    let response = client.send(&ApiRequest::service(Method::GET, "")).await?;
+    let document = response.parse_xml("ListAllMyBucketsResult")?;
+    let buckets = document
+        .children
+        .iter()
+        .filter(|child| child.name == "Buckets");
+    let buckets = buckets.flat_map(|buckets| &buckets.children);
+    let bucket = |bucket| {
+        let created = parse_iso8601(child_text(bucket, "CreationDate")).unwrap_or_default();
+        (child_text(bucket, "Name").to_owned(), created)
+    };
+    Ok(buckets.map(bucket).collect())
+}
+
+/// To make a bucket.
+pub(crate) fn create_request(bucket: &str, region: &str) -> ApiRequest {
+    let request = ApiRequest::new(Method::PUT, bucket, "");
+    if region == "us-east-1" {
+        return request;
+    }
+    let mut document = Document::new("CreateBucketConfiguration");
+    document.text("LocationConstraint", region);
+    request.body(document.finish())
+}
+
+/// Returns the names of a bucket's settings that restrict access or protect or expire objects.
+/// Settings that the caller cannot read are omitted.
+pub(crate) async fn configured_settings(client: &S3Client, bucket: &str) -> Vec<&'static str> {
+    let get = |setting| ApiRequest::new(Method::GET, bucket, "").query(setting, "");
+    let mut settings = Vec::new();
+    let mut has_admin_api = false;
+    if let Ok(response) = client.send(&get("versioning")).await {
+        has_admin_api = matches!(response.header("server"), "MinIO" | "Sarsen");
+        let document = response.parse_xml("VersioningConfiguration");
+        if document.is_ok_and(|document| child_text(&document, "Status") == "Enabled") {
+            settings.push("versioning");
+        }
+    }
+    for setting in ["policy", "lifecycle", "object-lock"] {
+        if client.send(&get(setting)).await.is_ok() {
+            settings.push(setting);
+        }
+    }
+    if has_admin_api {
+        let request =
+            AdminRequest::new(client, Method::GET, "get-bucket-quota").query("bucket", bucket);
+        let quota: Value = request.read_json().await.unwrap_or_default();
+        if quota["size"].as_u64().max(quota["quota"].as_u64()) > Some(0) {
+            settings.push("quota");
+        }
+    }
+    settings
+}

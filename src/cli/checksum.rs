@@ -1,0 +1,205 @@
+//! Whether the bytes of an object are those that were stored.
+
+use std::vec;
+
+use http::HeaderMap;
+use md5::{Digest, Md5};
+use s3_types::{Checksum, ChecksumAlgorithm, Checksummer, composite_checksum};
+use types::Etag;
+
+/// The sum that uploads carry unless another is asked for: every server knows it, and sums of parts make that of the whole.
+pub(crate) const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc32c;
+
+/// Sums up bytes.
+pub(crate) fn compute_checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
+    let mut hasher = Checksummer::new(algorithm);
+    hasher.update(bytes);
+    hasher.finish()
+}
+
+enum Hasher {
+    Checksum(Box<Checksummer>),
+    Md5(Md5),
+}
+
+impl Hasher {
+    fn new(algorithm: Option<ChecksumAlgorithm>) -> Self {
+        match algorithm {
+            Some(algorithm) => Self::Checksum(Box::new(Checksummer::new(algorithm))),
+            None => Self::Md5(Md5::new()),
+        }
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Self::Checksum(hasher) => hasher.update(bytes),
+            Self::Md5(hasher) => hasher.update(bytes),
+        }
+    }
+}
+
+/// What the bytes of an object must sum up to. They are given in order.
+pub(crate) struct ChecksumVerifier {
+    expected: String,
+    /// `None` for MD5, which is in the entity tag.
+    algorithm: Option<ChecksumAlgorithm>,
+    hasher: Hasher,
+    /// What is left of the part that is summed up now, and how long the next ones are.
+    part_remaining: u64,
+    part_lengths: vec::IntoIter<u64>,
+    /// The sums of parts before; none if the object is summed up as a whole.
+    part_checksums: Vec<Checksum>,
+}
+
+impl ChecksumVerifier {
+    /// By what a server says of an object. `None` if it says nothing that can be looked at.
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        let text = |name: &str| headers.get(name)?.to_str().ok().map(str::to_owned);
+        let from_checksum = ChecksumAlgorithm::ALL.into_iter().find_map(|algorithm| {
+            let value = text(algorithm.header())?;
+            Some((value, Some(algorithm)))
+        });
+        let from_etag = || {
+            let etag = text("etag")?.trim_matches('"').to_owned();
+            let encrypted = headers
+                .keys()
+                .any(|name| name.as_str().starts_with("x-amz-server-side-encryption"));
+            let is_md5 = etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit());
+            (is_md5 && !encrypted).then_some((etag.to_ascii_lowercase(), None))
+        };
+        let (expected, algorithm) = from_checksum.or_else(from_etag)?;
+        Some(Self {
+            expected,
+            algorithm,
+            hasher: Hasher::new(algorithm),
+            part_remaining: u64::MAX,
+            part_lengths: Vec::new().into_iter(),
+            part_checksums: Vec::new(),
+        })
+    }
+
+    /// How many parts are summed up apart; then [`Check::with_parts`] needs to know how long each is.
+    pub(crate) fn part_count(&self) -> u32 {
+        let count = self.algorithm.and_then(|_| self.expected.split_once('-'));
+        count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn with_part_lengths(mut self, lengths: Vec<u64>) -> Self {
+        self.part_lengths = lengths.into_iter();
+        self.part_remaining = self.part_lengths.next().unwrap_or(u64::MAX);
+        self
+    }
+
+    pub(crate) fn update(&mut self, mut bytes: &[u8]) {
+        while let Some((part, rest)) = usize::try_from(self.part_remaining)
+            .ok()
+            .and_then(|left| bytes.split_at_checked(left))
+        {
+            self.hasher.update(part);
+            self.finish_part();
+            bytes = rest;
+        }
+        self.hasher.update(bytes);
+        self.part_remaining -= bytes.len() as u64;
+    }
+
+    /// The end of a part.
+    fn finish_part(&mut self) {
+        let hasher = std::mem::replace(&mut self.hasher, Hasher::new(self.algorithm));
+        if let Hasher::Checksum(hasher) = hasher {
+            self.part_checksums.push(hasher.finish());
+        }
+        self.part_remaining = self.part_lengths.next().unwrap_or(u64::MAX);
+    }
+
+    /// Whether these were the bytes.
+    pub(crate) fn verify(self) -> bool {
+        let actual = match self.hasher {
+            Hasher::Checksum(_) if !self.part_checksums.is_empty() => {
+                composite_checksum(&self.part_checksums).map(|digest| digest.to_text())
+            }
+            Hasher::Checksum(digest) => Some(digest.finish().to_base64()),
+            Hasher::Md5(digest) => Some(Etag::Md5(digest.finalize().into()).to_string()),
+        };
+        actual.is_some_and(|actual| actual == self.expected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderName, HeaderValue};
+
+    use super::*;
+
+    const BYTES: &[u8] = b"some bytes of an object";
+
+    fn verifier_for(headers: &[(&'static str, &str)]) -> Option<ChecksumVerifier> {
+        let headers = headers.iter().map(|(name, value)| {
+            (
+                HeaderName::from_static(name),
+                HeaderValue::from_str(value).unwrap(),
+            )
+        });
+        ChecksumVerifier::from_headers(&headers.collect())
+    }
+
+    fn verify_in_chunks(mut verifier: ChecksumVerifier, bytes: &[u8], step: usize) -> bool {
+        bytes.chunks(step).for_each(|bytes| verifier.update(bytes));
+        verifier.verify()
+    }
+
+    #[test]
+    fn detects_corrupted_and_truncated_content() {
+        let crc = compute_checksum(DEFAULT_ALGORITHM, BYTES).to_base64();
+        let md5 = format!("\"{}\"", Etag::Md5(Md5::digest(BYTES).into()));
+        let parts = [
+            compute_checksum(DEFAULT_ALGORITHM, &BYTES[..10]),
+            compute_checksum(DEFAULT_ALGORITHM, &BYTES[10..20]),
+            compute_checksum(DEFAULT_ALGORITHM, &BYTES[20..]),
+        ];
+        let parts = composite_checksum(&parts).unwrap().to_text();
+        for step in [1, 7, 10, 100] {
+            for headers in [
+                ("x-amz-checksum-crc32c", crc.as_str()),
+                ("etag", &md5),
+                ("x-amz-checksum-crc32c", &parts),
+            ] {
+                let verifier = || {
+                    let verifier = verifier_for(&[headers]).unwrap();
+                    match verifier.part_count() {
+                        0 => verifier,
+                        count => {
+                            assert_eq!(count, 3);
+                            verifier.with_part_lengths(vec![10, 10, 3])
+                        }
+                    }
+                };
+                assert!(
+                    verify_in_chunks(verifier(), BYTES, step),
+                    "{headers:?} {step}"
+                );
+                let mut corrupted = BYTES.to_vec();
+                corrupted[11] ^= 1;
+                assert!(
+                    !verify_in_chunks(verifier(), &corrupted, step),
+                    "{headers:?} {step}"
+                );
+                assert!(
+                    !verify_in_chunks(verifier(), &BYTES[..22], step),
+                    "{headers:?} {step}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn ignores_etags_that_are_not_md5() {
+        let md5 = "\"0cc175b9c0f1b6a831c399e269772661\"";
+        assert!(verifier_for(&[("etag", md5)]).is_some());
+        assert!(verifier_for(&[("etag", "\"0cc175b9c0f1b6a831c399e269772661-2\"")]).is_none());
+        assert!(
+            verifier_for(&[("etag", md5), ("x-amz-server-side-encryption", "aws:kms")]).is_none()
+        );
+        assert!(verifier_for(&[]).is_none());
+    }
+}

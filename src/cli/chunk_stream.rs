@@ -1,0 +1,402 @@
+//! Bytes on their way from a file, an object or a pipe, piece by piece and read ahead.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, Read, StdinLock, stdin};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use http::{HeaderValue, Method};
+use indicatif::ProgressBar;
+use tokio::task::{spawn, spawn_blocking};
+
+use crate::checksum::ChecksumVerifier;
+use crate::error::Error;
+use crate::list::ListEntry;
+use crate::location::RemotePath;
+use crate::request::{ApiRequest, ApiResponse};
+use crate::s3_client::S3Client;
+
+/// The least that is sent or fetched at once, unless there is less.
+pub(crate) const MIN_CHUNK_LEN: u64 = 16 << 20;
+/// The most parts of an upload.
+pub(crate) const MAX_PARTS: u64 = 10_000;
+/// How much of one thing is in memory, besides one piece.
+const READ_AHEAD_LEN: u64 = 64 << 20;
+
+/// Bytes in order.
+pub(crate) struct ChunkStream {
+    name: String,
+    chunks: BoxStream<'static, Result<Bytes, Error>>,
+    verifier: Option<ChecksumVerifier>,
+}
+
+impl ChunkStream {
+    /// The next piece; `None` after the last one, if all were as they were stored.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let Some(bytes) = self.chunks.try_next().await? else {
+            return match self.verifier.take().is_none_or(ChecksumVerifier::verify) {
+                true => Ok(None),
+                false => Err(Error::ChecksumMismatch(self.name.clone())),
+            };
+        };
+        if let Some(verifier) = &mut self.verifier {
+            verifier.update(&bytes);
+        }
+        Ok(Some(bytes))
+    }
+
+    /// The same bytes, whose lengths are added to a meter.
+    pub(crate) fn with_progress(self, progress: ProgressBar) -> Self {
+        let chunks = self
+            .chunks
+            .inspect_ok(move |chunk| progress.inc(chunk.len() as u64));
+        Self {
+            chunks: chunks.boxed(),
+            ..self
+        }
+    }
+
+    /// The same bytes in pieces of this length, but for the last one.
+    pub(crate) fn rechunk(self, len: u64) -> Self {
+        let len = usize::try_from(len).unwrap_or(usize::MAX);
+        let start = (self.chunks.fuse(), Bytes::new());
+        let chunks = stream::try_unfold(start, move |(mut chunks, mut rest)| async move {
+            let mut chunk = Vec::new();
+            while chunk.len() < len {
+                if rest.is_empty() {
+                    let Some(next) = chunks.try_next().await? else {
+                        break;
+                    };
+                    rest = next;
+                }
+                chunk.extend_from_slice(&rest.split_to(rest.len().min(len - chunk.len())));
+            }
+            Ok((!chunk.is_empty()).then_some((Bytes::from(chunk), (chunks, rest))))
+        });
+        Self {
+            chunks: chunks.boxed(),
+            ..self
+        }
+    }
+
+    /// What a file holds there.
+    pub(crate) fn from_file(path: &Path, range: Range<u64>) -> Result<Self, Error> {
+        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+            let path = path.display();
+            return Err(Error::Usage(format!(
+                "`{path}` is no file, and its length not known: use pipe"
+            )));
+        }
+        let file = Arc::new(File::open(path).map_err(Error::file(path))?);
+        let path: Arc<Path> = path.into();
+        let name = path.display().to_string();
+        let read = move |(offset, len): (u64, usize)| {
+            let (file, path) = (Arc::clone(&file), Arc::clone(&path));
+            async move {
+                let mut bytes = vec![0; len];
+                file.read_exact_at(&mut bytes, offset)
+                    .map_err(Error::file(&path))?;
+                Ok(Bytes::from(bytes))
+            }
+        };
+        Ok(Self {
+            name,
+            chunks: read_ahead(range, read),
+            verifier: None,
+        })
+    }
+
+    /// What comes in by a pipe. Its length is not known, so pieces grow.
+    pub(crate) fn from_stdin() -> Self {
+        Self::from_stdin_with(|input, number| {
+            let mut bytes = Vec::new();
+            let len = MIN_CHUNK_LEN << (number / 1000).min(10);
+            input.take(len).read_to_end(&mut bytes).map(|_| bytes)
+        })
+    }
+
+    /// The same for whoever must not wait for a whole piece: a pipe may be slow, and never end.
+    pub(crate) fn from_stdin_unbuffered() -> Self {
+        Self::from_stdin_with(|mut input, _| {
+            let bytes = input.fill_buf()?.to_vec();
+            input.consume(bytes.len());
+            Ok(bytes)
+        })
+    }
+
+    /// `piece` reads the piece of a number, and an empty one at the end.
+    fn from_stdin_with(read_chunk: fn(StdinLock<'static>, u64) -> io::Result<Vec<u8>>) -> Self {
+        let chunks = stream::try_unfold(0, move |number| async move {
+            let read = spawn_blocking(move || read_chunk(stdin().lock(), number));
+            let read = read.await.map_err(io::Error::other).flatten();
+            let bytes = read.map_err(Error::file(Path::new("-")))?;
+            Ok((!bytes.is_empty()).then_some((Bytes::from(bytes), number + 1)))
+        });
+        Self {
+            name: "-".to_owned(),
+            chunks: chunks.boxed(),
+            verifier: None,
+        }
+    }
+}
+
+/// Reads pieces of a range, some at the same time.
+fn read_ahead<R>(
+    range: Range<u64>,
+    read: impl Fn((u64, usize)) -> R + Send + 'static,
+) -> BoxStream<'static, Result<Bytes, Error>>
+where
+    R: Future<Output = Result<Bytes, Error>> + Send + 'static,
+{
+    let (start, len) = (range.start, range.end.saturating_sub(range.start));
+    let chunk = chunk_len(len);
+    let starts = (0..len.div_ceil(chunk)).map(move |number| number * chunk);
+    let chunks = starts.map(move |offset| {
+        (
+            start + offset,
+            usize::try_from(chunk.min(len - offset)).unwrap_or(usize::MAX),
+        )
+    });
+    let concurrency = usize::try_from(READ_AHEAD_LEN / chunk).unwrap_or(1).max(1);
+    let reading = stream::iter(chunks).map(move |range| {
+        let reading = spawn(read(range));
+        async move { reading.await.map_err(io::Error::other)? }
+    });
+    reading.buffered(concurrency).boxed()
+}
+
+/// In which pieces something is sent that is so long.
+fn chunk_len(len: u64) -> u64 {
+    const MIB: u64 = 1 << 20;
+    len.div_ceil(MAX_PARTS)
+        .div_ceil(MIB)
+        .saturating_mul(MIB)
+        .max(MIN_CHUNK_LEN)
+}
+
+/// An object as it was when somebody looked.
+#[derive(Clone)]
+pub(crate) struct RemoteObject {
+    pub(crate) client: Arc<S3Client>,
+    pub(crate) remote: RemotePath,
+    pub(crate) version: Option<String>,
+    pub(crate) entry: ListEntry,
+    /// What the server says of it, if it was asked.
+    pub(crate) head: Option<Arc<ApiResponse>>,
+}
+
+impl RemoteObject {
+    /// Looks at it.
+    pub(crate) async fn stat(
+        client: Arc<S3Client>,
+        remote: RemotePath,
+        version: Option<String>,
+    ) -> Result<Self, Error> {
+        let mut object = Self {
+            client,
+            remote,
+            version,
+            entry: ListEntry::default(),
+            head: None,
+        };
+        let head = match object.client.send(&object.request(Method::HEAD)).await {
+            // An answer to HEAD has no body to say whether it is for the keys or for a policy.
+            Err(error) if error.code() == "Forbidden" => {
+                let first_byte = HeaderValue::from_static("bytes=0-0");
+                let get_result = object
+                    .client
+                    .send(&object.request(Method::GET).header("range", first_byte))
+                    .await;
+                return Err(get_result.err().unwrap_or(error));
+            }
+            head => head?,
+        };
+        object.entry = ListEntry::from_head(&object.remote.key, &head);
+        object.head = Some(Arc::new(head));
+        Ok(object)
+    }
+
+    /// As a list has it, with its version if that is one of versions.
+    pub(crate) fn from_listing(
+        client: Arc<S3Client>,
+        remote: RemotePath,
+        entry: ListEntry,
+    ) -> Self {
+        Self {
+            client,
+            remote,
+            version: entry.version.as_ref().map(|version| version.id.clone()),
+            entry,
+            head: None,
+        }
+    }
+
+    /// The same with everything that the server says of it.
+    pub(crate) async fn with_metadata(self) -> Result<Self, Error> {
+        match self.head {
+            Some(_) => Ok(self),
+            None => Self::stat(self.client, self.remote, self.version).await,
+        }
+    }
+
+    fn request(&self, method: Method) -> ApiRequest {
+        let request = ApiRequest::new(method, &self.remote.bucket, &self.remote.key);
+        let request = request.header("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
+        let request = request.headers(&self.client.transport.sse.access_headers(&self.remote));
+        match &self.version {
+            Some(version) => request.query("versionId", version),
+            None => request,
+        }
+    }
+
+    /// Its bytes. It fails if the object changes meanwhile.
+    pub(crate) async fn download(
+        self,
+        progress: Option<ProgressBar>,
+    ) -> Result<ChunkStream, Error> {
+        self.download_from(0, progress).await
+    }
+
+    /// The same without the first ones. Sums are of all bytes, so a rest is held against none.
+    pub(crate) async fn download_from(
+        self,
+        start: u64,
+        progress: Option<ProgressBar>,
+    ) -> Result<ChunkStream, Error> {
+        let (name, len) = (self.remote.to_string(), self.entry.size);
+        let mut request = self.request(Method::GET);
+        request.progress = progress;
+        if len <= MIN_CHUNK_LEN && start == 0 {
+            return Ok(ChunkStream {
+                name,
+                chunks: stream::once(async move { self.fetch(&request).await }).boxed(),
+                verifier: None,
+            });
+        }
+        let object = self.with_metadata().await?;
+        let verifier = match &object.head {
+            Some(head) if start == 0 => object.verifier(head).await?,
+            _ => None,
+        };
+        if let Ok(etag) = HeaderValue::from_str(&format!("\"{}\"", object.entry.etag)) {
+            request = request.header("if-match", etag);
+        }
+        let read = move |(offset, len): (u64, usize)| {
+            let (client, request) = (Arc::clone(&object.client), request.clone());
+            async move {
+                let range = format!("bytes={offset}-{}", offset + len as u64 - 1);
+                let range =
+                    HeaderValue::from_str(&range).map_err(|_| Error::InvalidResponse(range))?;
+                let response = client.send(&request.header("range", range)).await?;
+                match response.body.len() == len {
+                    true => Ok(response.body),
+                    false => Err(Error::InvalidResponse(client.url())),
+                }
+            }
+        };
+        Ok(ChunkStream {
+            name,
+            chunks: read_ahead(start..len, read),
+            verifier,
+        })
+    }
+
+    /// One of the parts in which it was made, by one request.
+    pub(crate) async fn fetch_part(&self, number: u32) -> Result<Bytes, Error> {
+        let request = self
+            .request(Method::GET)
+            .query("partNumber", &number.to_string());
+        Ok(self.client.send(&request).await?.body)
+    }
+
+    /// All of a small one, by one request.
+    async fn fetch(&self, request: &ApiRequest) -> Result<Bytes, Error> {
+        let response = self.client.send(request).await?;
+        if let Some(mut verifier) = self.verifier(&response).await? {
+            verifier.update(&response.body);
+            if !verifier.verify() {
+                return Err(Error::ChecksumMismatch(self.remote.to_string()));
+            }
+        }
+        Ok(response.body)
+    }
+
+    /// What its bytes must sum up to, by what the server said of it.
+    async fn verifier(&self, response: &ApiResponse) -> Result<Option<ChecksumVerifier>, Error> {
+        let Some(verifier) = ChecksumVerifier::from_headers(&response.headers) else {
+            return Ok(None);
+        };
+        let length = |number: u32| async move {
+            let request = self
+                .request(Method::HEAD)
+                .query("partNumber", &number.to_string());
+            let head = self.client.send(&request).await?;
+            Ok::<u64, Error>(head.header("content-length").parse().unwrap_or(0))
+        };
+        let lengths = stream::iter(1..=verifier.part_count())
+            .map(length)
+            .buffered(8);
+        let lengths: Vec<u64> = lengths.try_collect().await?;
+        Ok(Some(verifier.with_part_lengths(lengths)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunk_len_respects_part_limit() {
+        for len in [
+            0,
+            1,
+            MIN_CHUNK_LEN,
+            MIN_CHUNK_LEN * MAX_PARTS,
+            MIN_CHUNK_LEN * MAX_PARTS + 1,
+            50 << 40,
+        ] {
+            let chunk = chunk_len(len);
+            assert!(
+                chunk >= MIN_CHUNK_LEN && len.div_ceil(chunk) <= MAX_PARTS,
+                "{len}"
+            );
+        }
+        assert_eq!(chunk_len(MIN_CHUNK_LEN * MAX_PARTS), MIN_CHUNK_LEN);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn streams_file_in_order_and_fails_when_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let len = usize::try_from(3 * MIN_CHUNK_LEN + 5).unwrap();
+        let bytes: Vec<u8> = (0..len).map(|i| (i / 1000) as u8).collect();
+        std::fs::write(&path, &bytes).unwrap();
+        let mut stream = ChunkStream::from_file(&path, 0..len as u64).unwrap();
+        let mut read = Vec::new();
+        while let Some(chunk) = stream.next().await.unwrap() {
+            read.extend_from_slice(&chunk);
+        }
+        assert!(read == bytes);
+        let mut stream = ChunkStream::from_file(&path, 0..len as u64 + 1).unwrap();
+        let result = loop {
+            match stream.next().await {
+                Ok(Some(_)) => {}
+                other => break other,
+            }
+        };
+        assert!(result.is_err());
+        assert!(
+            ChunkStream::from_file(&path, 0..0)
+                .unwrap()
+                .next()
+                .await
+                .unwrap()
+                .is_none()
+        );
+    }
+}

@@ -1,0 +1,279 @@
+//! `admin config`: settings of a deployment that change while it runs.
+
+use std::io::{read_to_string, stdin};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::{Args, Subcommand};
+use http::Method;
+use s3_types::{http_date, parse_iso8601};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::admin::AdminRequest;
+use crate::error::Error;
+use crate::output::format_time;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+/// What is done about settings.
+#[derive(Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Print the settings of a subsystem, or which ones there are.
+    Get(SubsystemArgs),
+    /// Change settings, which count at once; without any, print which ones there are.
+    Set {
+        #[command(flatten)]
+        subsystem: SubsystemArgs,
+        /// Such as requests_max=64.
+        #[arg(value_name = "KEY=VALUE")]
+        settings: Vec<String>,
+        /// Print which ones there are by the names of their variables.
+        #[arg(long, conflicts_with = "settings")]
+        env: bool,
+    },
+    /// Have settings be as if nobody had set them.
+    Reset {
+        #[command(flatten)]
+        subsystem: SubsystemArgs,
+        /// Only these.
+        #[arg(value_name = "KEY")]
+        keys: Vec<String>,
+    },
+    /// List what was set, and when.
+    History {
+        /// The server.
+        alias: String,
+        /// How many changes at most, the last ones.
+        #[arg(short = 'n', long, default_value_t = 10)]
+        count: u32,
+        /// Forget all of them.
+        #[arg(short, long)]
+        clear: bool,
+    },
+    /// Have all settings be as they were.
+    Restore {
+        /// The server.
+        alias: String,
+        /// What `admin config history` says before it.
+        restore_id: String,
+    },
+    /// Print all settings, for `admin config import`.
+    Export {
+        /// The server.
+        alias: String,
+    },
+    /// Have all settings be as the standard input says.
+    Import {
+        /// The server.
+        alias: String,
+    },
+}
+
+/// Settings that belong together.
+#[derive(Args)]
+pub(crate) struct SubsystemArgs {
+    /// The server.
+    alias: String,
+    /// Such as api.
+    #[arg(value_name = "SUBSYSTEM")]
+    name: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct HelpResponse {
+    keys_help: Vec<HelpKey>,
+}
+
+#[derive(Deserialize)]
+struct HelpKey {
+    key: String,
+    description: String,
+}
+
+impl ConfigCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let alias = match &self {
+            Self::Get(subsystem) | Self::Set { subsystem, .. } | Self::Reset { subsystem, .. } => {
+                &subsystem.alias
+            }
+            Self::History { alias, .. }
+            | Self::Restore { alias, .. }
+            | Self::Export { alias }
+            | Self::Import { alias } => alias,
+        };
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        match self {
+            Self::Get(SubsystemArgs {
+                name: Some(name), ..
+            }) => get(session, &client, &name).await,
+            Self::Set {
+                subsystem,
+                settings,
+                ..
+            } if !settings.is_empty() => {
+                let line = subsystem.config_line(&quote_settings(&settings)?);
+                send(&client, Method::PUT, "set-config-kv", &line).await?;
+                print_applied(session)
+            }
+            Self::Reset { subsystem, keys } if subsystem.name.is_some() => {
+                let line = subsystem.config_line(&keys);
+                send(&client, Method::DELETE, "del-config-kv", &line).await?;
+                let message = format!("'{line}' is successfully reset.");
+                session.output.print(json!({}), message)
+            }
+            Self::Set {
+                subsystem,
+                env: true,
+                ..
+            } => print_help(session, subsystem.help_request(&client).query("env", "")).await,
+            Self::Get(subsystem) | Self::Set { subsystem, .. } | Self::Reset { subsystem, .. } => {
+                print_help(session, subsystem.help_request(&client)).await
+            }
+            Self::History { clear: true, .. } => {
+                let clear = AdminRequest::new(&client, Method::DELETE, "clear-config-history-kv");
+                clear.query("restoreId", "all").send().await?;
+                let message = "The history of settings is forgotten.";
+                session.output.print(json!({ "entries": null }), message)
+            }
+            Self::History { count, .. } => print_history(session, &client, count).await,
+            Self::Restore { restore_id, .. } => {
+                let restore = AdminRequest::new(&client, Method::PUT, "restore-config-history-kv");
+                restore.query("restoreId", &restore_id).send().await?;
+                let record = json!({ "restoreID": restore_id });
+                session
+                    .output
+                    .print(record, "Settings are as they were then.")
+            }
+            Self::Export { .. } => {
+                let export = AdminRequest::new(&client, Method::GET, "config");
+                let text = export.read_encrypted_text().await?;
+                session
+                    .output
+                    .print(json!({ "value": STANDARD.encode(&text) }), text.trim_end())
+            }
+            Self::Import { .. } => {
+                let text = read_to_string(stdin())?;
+                send(&client, Method::PUT, "config", &text).await?;
+                print_applied(session)
+            }
+        }
+    }
+}
+
+impl SubsystemArgs {
+    /// To ask which settings it has, or which subsystems there are.
+    fn help_request<'a>(&self, client: &'a S3Client) -> AdminRequest<'a> {
+        let request = AdminRequest::new(client, Method::GET, "help-config-kv").query("key", "");
+        request.query("subSys", self.name.as_deref().unwrap_or_default())
+    }
+
+    /// Itself, and what is said of it.
+    fn config_line(&self, words: &[String]) -> String {
+        let name = self.name.iter();
+        let line: Vec<&str> = name.chain(words).map(String::as_str).collect();
+        line.join(" ")
+    }
+}
+
+async fn get(session: &Session, client: &S3Client, subsystem: &str) -> Result<(), Error> {
+    let get = AdminRequest::new(client, Method::GET, "get-config-kv").query("key", subsystem);
+    let text = get.read_encrypted_text().await?;
+    let config: Vec<Value> = text.lines().filter_map(parse_config_line).collect();
+    session
+        .output
+        .print(json!({ "config": config }), text.trim_end())
+}
+
+async fn send(client: &S3Client, method: Method, path: &str, text: &str) -> Result<(), Error> {
+    let send = AdminRequest::new(client, method, path).encrypted_text(text)?;
+    send.send().await
+}
+
+fn print_applied(session: &Session) -> Result<(), Error> {
+    session
+        .output
+        .print(json!({}), "Successfully applied new settings.")
+}
+
+/// A line of settings in the fields of `mc`; `None` for a comment.
+fn parse_config_line(line: &str) -> Option<Value> {
+    let mut is_quoted = false;
+    let mut words = line.split(|ch| {
+        is_quoted ^= ch == '"';
+        ch == ' ' && !is_quoted
+    });
+    let name = words
+        .next()
+        .filter(|name| name.starts_with(char::is_alphabetic))?;
+    let pairs = words.filter_map(|word| word.split_once('='));
+    let pairs = pairs.map(|(key, value)| json!({ "key": key, "value": value.trim_matches('"') }));
+    let pairs: Vec<Value> = pairs.collect();
+    Some(match name.split_once(':') {
+        Some((name, target)) => json!({ "subSystem": name, "target": target, "kv": pairs }),
+        None => json!({ "subSystem": name, "kv": pairs }),
+    })
+}
+
+/// Settings as they are sent. Shells take quotation marks away, and servers need them around spaces.
+pub(crate) fn quote_settings(settings: &[String]) -> Result<Vec<String>, Error> {
+    let quote = |setting: &String| match setting.split_once('=') {
+        Some((key, value)) if value.contains(char::is_whitespace) && !value.contains('"') => {
+            Ok(format!("{key}=\"{value}\""))
+        }
+        Some(_) => Ok(setting.clone()),
+        None => Err(Error::Usage(format!("`{setting}` is not like KEY=VALUE"))),
+    };
+    settings.iter().map(quote).collect()
+}
+
+async fn print_help(session: &Session, request: AdminRequest<'_>) -> Result<(), Error> {
+    let response: Value = request.read_json().await?;
+    let invalid = |_| Error::InvalidResponse("help-config-kv".to_owned());
+    let help: HelpResponse = serde_json::from_value(response.clone()).map_err(invalid)?;
+    let lines = help.keys_help.iter();
+    let lines = lines.map(|key| format!("{:<31} {}", key.key, key.description));
+    session.output.print(
+        json!({ "help": response }),
+        lines.collect::<Vec<_>>().join("\n"),
+    )
+}
+
+async fn print_history(session: &Session, client: &S3Client, count: u32) -> Result<(), Error> {
+    let request = AdminRequest::new(client, Method::GET, "list-config-history-kv");
+    let revisions: Vec<Value> = request
+        .query("count", &count.to_string())
+        .read_encrypted_json()
+        .await?;
+    let (mut entries, mut lines) = (Vec::new(), Vec::new());
+    for revision in revisions {
+        let field = |name: &str| revision[name].as_str().unwrap_or_default();
+        let date = parse_iso8601(field("createTime")).unwrap_or_default();
+        let line = format!(
+            "RestoreId: {}\nDate: {}\n\n{}",
+            field("restoreId"),
+            format_time(date),
+            field("data")
+        );
+        lines.push(line);
+        entries.push(json!({ "restoreId": field("restoreId"), "createTime": http_date(date), "targets": field("data") }));
+    }
+    session
+        .output
+        .print(json!({ "entries": entries }), lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_values_with_whitespace() {
+        let quoted = |setting: &str| quote_settings(&[setting.to_owned()]).map(|all| all.join(" "));
+        assert_eq!(quoted("a=b c").ok().as_deref(), Some("a=\"b c\""));
+        assert_eq!(quoted("a=\"b c\"").ok().as_deref(), Some("a=\"b c\""));
+        assert_eq!(quoted("a=b=c").ok().as_deref(), Some("a=b=c"));
+        assert!(quoted("a").is_err());
+    }
+}

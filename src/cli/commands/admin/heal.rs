@@ -1,0 +1,255 @@
+//! `admin heal`: what heals by itself, and what an operator wants healed now.
+
+use std::time::Instant;
+
+use clap::Args;
+use http::Method;
+use serde_json::{Map, Value, json};
+use tokio::time::sleep;
+
+use crate::admin::{AdminRequest, array_items, str_field};
+use crate::commands::admin::operations::POLL_INTERVAL;
+use crate::error::Error;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+/// Has objects looked at and mended.
+#[derive(Args)]
+pub(crate) struct HealArgs {
+    /// Read every shard, and do not only look for it.
+    #[arg(long, value_parser = ["normal", "deep"], default_value = "normal")]
+    scan: String,
+    /// Even if the same is being healed already.
+    #[arg(short, long)]
+    force_start: bool,
+    /// End the heal that is under way.
+    #[arg(short = 's', long, conflicts_with = "force_start")]
+    force_stop: bool,
+    /// All buckets; without it, of ALIAS is said what heals by itself. In a bucket all is healed anyway.
+    #[arg(short, long)]
+    recursive: bool,
+    /// Only look, and mend nothing.
+    #[arg(short = 'n', long)]
+    dry_run: bool,
+    /// Remove what is left of objects that were never whole.
+    #[arg(long)]
+    remove: bool,
+    /// Of what heals by itself: name every drive, also those that are well.
+    #[arg(short, long)]
+    verbose: bool,
+    /// The same.
+    #[arg(short, long)]
+    all_drives: bool,
+    /// No question is asked, whether this is said or not.
+    #[arg(long = "force")]
+    _force: bool,
+    /// ALIAS, ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
+    path: String,
+}
+
+impl HealArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let target = session.parse_remote(&self.path)?;
+        let client = session.client(&target.alias)?;
+        if target.bucket.is_empty() && !(self.recursive || self.force_start || self.force_stop) {
+            return self.print_background_status(session, &client).await;
+        }
+        let path = match (target.bucket.as_str(), target.key.as_str()) {
+            ("", _) => "heal/".to_owned(),
+            (bucket, "") => format!("heal/{bucket}"),
+            (bucket, key) => format!("heal/{bucket}/{key}"),
+        };
+        let mode = if self.scan == "deep" { 2 } else { 1 };
+        let options = json!({ "recursive": true, "dryRun": self.dry_run, "remove": self.remove, "recreate": false, "scanMode": mode });
+        let mut request = AdminRequest::new(&client, Method::POST, &path).json(&options);
+        if self.force_stop {
+            request.query("forceStop", "true").send().await?;
+            return session
+                .output
+                .print(json!({ "alias": self.path }), "The heal has ended.");
+        }
+        if self.force_start {
+            request = request.query("forceStart", "true");
+        }
+        let job: Value = request.read_json().await?;
+        let token = job["clientToken"].as_str().unwrap_or_default().to_owned();
+        let (mut scanned, mut objects, mut failed) = (0_usize, 0_usize, 0_usize);
+        let (mut healed, mut size, started) = (0_usize, 0_u64, Instant::now());
+        loop {
+            let poll = AdminRequest::new(&client, Method::POST, &path).query("clientToken", &token);
+            let status = lowercase_keys(poll.json(&options).read_json().await?);
+            for item in array_items(&status["items"]) {
+                scanned += 1;
+                objects += usize::from(item["type"] == "object");
+                healed +=
+                    usize::from(healthy_drives(item, "after") > healthy_drives(item, "before"));
+                size += item["objectSize"]
+                    .as_u64()
+                    .filter(|_| item["type"] == "object")
+                    .unwrap_or(0);
+                failed += usize::from(!is_healthy(item));
+                let name = format!(
+                    "{}/{}",
+                    str_field(item, "bucket"),
+                    str_field(item, "object")
+                );
+                session.output.print(
+                    item_record(item, &name),
+                    format!("{name}: {}", describe(item)),
+                )?;
+            }
+            match str_field(&status, "summary") {
+                "finished" => {
+                    let record = json!({
+                        "type": "summary", "objects_scanned": objects, "objects_healed": healed, "items_scanned": scanned,
+                        "objects_failed": failed, "items_healed": healed, "size": size, "duration": started.elapsed().as_secs(),
+                    });
+                    session
+                        .output
+                        .print(record, format!("{} objects are whole.", objects - failed))?;
+                    return match failed == 0 || self.dry_run {
+                        true => Ok(()),
+                        false => Err(Error::PartialFailure(failed)),
+                    };
+                }
+                "stopped" => {
+                    return Err(Error::Usage(format!(
+                        "the heal ended early: {}",
+                        str_field(&status, "detail")
+                    )));
+                }
+                "" => return Err(Error::InvalidResponse(self.path)),
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn print_background_status(
+        &self,
+        session: &Session,
+        client: &S3Client,
+    ) -> Result<(), Error> {
+        let status: Value = AdminRequest::new(client, Method::POST, "background-heal/status")
+            .read_json()
+            .await?;
+        let offline = array_items(&status["offline_nodes"]).filter_map(Value::as_str);
+        let mut lines: Vec<String> = offline.map(|node| format!("{node}: offline")).collect();
+        let mut healing = 0;
+        for drive in array_items(&status["sets"]).flat_map(|set| array_items(&set["disks"])) {
+            let state = if drive["healing"] == true {
+                "healing"
+            } else {
+                str_field(drive, "state")
+            };
+            healing += usize::from(state == "healing");
+            if state != "ok" || self.verbose || self.all_drives {
+                lines.push(format!("{}: {state}", str_field(drive, "endpoint")));
+            }
+        }
+        lines.push(format!("{healing} drives are being healed."));
+        if let Some(count @ 1..) = status["damaged_versions"].as_u64() {
+            lines.push(format!(
+                "{count} versions cannot be healed: see `admin damage list`."
+            ));
+        }
+        session
+            .output
+            .print(json!({ "HealInfo": status }), lines.join("\n"))
+    }
+}
+
+/// MinIO writes the names of these fields with capitals.
+fn lowercase_keys(fields: Map<String, Value>) -> Value {
+    fields
+        .into_iter()
+        .map(|(name, value)| (name.to_lowercase(), value))
+        .collect()
+}
+
+fn count_drives(snapshot: &Value, state: &str) -> usize {
+    array_items(&snapshot["drives"])
+        .filter(|drive| drive["state"] == state)
+        .count()
+}
+
+/// How many drives have all of an object that should.
+fn healthy_drives(item: &Value, phase: &str) -> usize {
+    count_drives(&item[phase], "ok")
+}
+
+/// What was looked at, in the fields of `mc`.
+fn item_record(item: &Value, name: &str) -> Value {
+    let (kind, name, size) = match str_field(item, "type") {
+        kind @ ("object" | "bucket") => (kind, name.to_owned(), item["objectSize"].as_u64()),
+        kind => ("system", format!("{kind}:{name}"), None),
+    };
+    json!({
+        "type": kind, "name": name, "size": size.unwrap_or(0), "detail": item["detail"],
+        "before": health_record(item, "before"), "after": health_record(item, "after"),
+    })
+}
+
+/// How an object is, in the fields of `mc`.
+fn health_record(item: &Value, phase: &str) -> Value {
+    let (snapshot, online) = (&item[phase], healthy_drives(item, phase) as u64);
+    let needed = item["dataBlocks"].as_u64().unwrap_or(0);
+    let color = match online.checked_sub(needed) {
+        _ if item["diskCount"] == online => "green",
+        // Of a bucket MinIO does not say how many drives there should be.
+        Some(1..)
+            if item["type"] != "object"
+                && array_items(&snapshot["drives"]).all(|drive| drive["state"] == "ok") =>
+        {
+            "green"
+        }
+        Some(0) => "red",
+        Some(_) => "yellow",
+        None => "grey",
+    };
+    json!({
+        "color": color, "online": online, "offline": count_drives(snapshot, "offline"), "missing": count_drives(snapshot, "missing"),
+        "corrupted": count_drives(snapshot, "corrupt"), "drives": snapshot["drives"],
+    })
+}
+
+fn is_healthy(item: &Value) -> bool {
+    let expected = item["diskCount"]
+        .as_u64()
+        .and_then(|count| usize::try_from(count).ok());
+    item["type"] != "object"
+        || expected.is_some_and(|expected| healthy_drives(item, "after") >= expected)
+}
+
+fn describe(item: &Value) -> String {
+    match (
+        str_field(item, "detail"),
+        healthy_drives(item, "before"),
+        healthy_drives(item, "after"),
+    ) {
+        ("", before, after) if before == after => format!("on {after} drives"),
+        ("", before, after) => format!("on {after} drives, before on {before}"),
+        (reason, ..) => reason.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_with_missing_shard_is_unhealthy() {
+        let drives = |states: &[&str]| json!({ "drives": states.iter().map(|state| json!({ "state": state })).collect::<Vec<_>>() });
+        let item = |before: &[&str], after: &[&str]| json!({ "type": "object", "diskCount": 2, "before": drives(before), "after": drives(after) });
+        let healed = item(&["ok", "missing"], &["ok", "ok"]);
+        assert_eq!(
+            (is_healthy(&healed), describe(&healed).as_str()),
+            (true, "on 2 drives, before on 1")
+        );
+        assert!(!is_healthy(&item(&["ok", "missing"], &["ok", "missing"])));
+        let failed = json!({ "type": "object", "diskCount": 2, "detail": "too few drives" });
+        assert_eq!(
+            (is_healthy(&failed), describe(&failed).as_str()),
+            (false, "too few drives")
+        );
+    }
+}

@@ -1,0 +1,218 @@
+//! Which access keys there are, of programs and of sessions, and what is known of each.
+
+use clap::Args;
+use http::Method;
+use s3_types::parse_iso8601;
+use serde_json::{Value, json};
+
+use crate::admin::{AdminRequest, array_items, str_field};
+use crate::error::Error;
+use crate::session::Session;
+
+/// Where a server tells of a key.
+pub(crate) const ACCESS_KEY_INFO: &str = "info-access-key";
+pub(crate) const SERVICE_ACCOUNT_INFO: &str = "info-service-account";
+pub(crate) const SESSION_INFO: &str = "temporary-account-info";
+
+/// Which keys are listed.
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct ListKeysArgs {
+    /// The server. For the guests of one OpenID provider, ALIAS:NAME.
+    alias: String,
+    /// Of these users; without any, of all whom the alias may see.
+    #[arg(value_name = "USER", group = "whose")]
+    users: Vec<String>,
+    /// Of all users.
+    #[arg(long, group = "whose")]
+    all: bool,
+    /// Of the user of the alias.
+    #[arg(long = "self", group = "whose")]
+    own: bool,
+    /// Only those of programs.
+    #[arg(long, group = "only")]
+    svcacc_only: bool,
+    /// Only those of sessions.
+    #[arg(long, group = "only")]
+    temp_only: bool,
+    /// Only their users.
+    #[arg(long, group = "only")]
+    users_only: bool,
+}
+
+impl ListKeysArgs {
+    /// Lists them by user, of those whom a realm knows: `builtin`, `ldap` or `openid`.
+    pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
+        let response = self.fetch(session, idp).await?;
+        // Guests come in a list of their providers, all others by their names.
+        for provider in array_items(&response) {
+            let users = array_items(&provider["users"])
+                .map(|oidc_user| format_user_keys(str_field(oidc_user, "ID"), oidc_user));
+            let users = users.collect::<Vec<_>>().join("\n");
+            let name = str_field(provider, "configName");
+            session
+                .output
+                .print(provider.clone(), format!("Provider: {name}\n{users}"))?;
+        }
+        for (user, keys) in response.as_object().into_iter().flatten() {
+            let record = json!({ "user": user, "stsKeys": keys["stsKeys"], "svcaccs": keys["serviceAccounts"] });
+            session.output.print(record, format_user_keys(user, keys))?;
+        }
+        Ok(())
+    }
+
+    /// Lists those of the programs of users one by one, in the way that old servers know, too.
+    pub(crate) async fn run_flat(self, session: &Session) -> Result<(), Error> {
+        if self.users.is_empty() || self.temp_only || self.users_only {
+            return self.run(session, "builtin").await;
+        }
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        for user in &self.users {
+            let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
+            let response: Value = request.query("user", user).read_encrypted_json().await?;
+            for (index, key) in array_items(&response["accounts"]).enumerate() {
+                let header = if index == 0 {
+                    "   Access Key        | Expiry\n"
+                } else {
+                    ""
+                };
+                let line = format!(
+                    "{header}{:20} | {}",
+                    str_field(key, "accessKey"),
+                    format_expiration(key)
+                );
+                session.output.print(key.clone(), line)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch(&self, session: &Session, idp: &str) -> Result<Value, Error> {
+        let provider = self.alias.split_once(':').filter(|_| idp == "openid");
+        let alias = provider.map_or(self.alias.as_str(), |(alias, _)| alias);
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let (path, users) = match idp {
+            "ldap" => ("idp/ldap/list-access-keys-bulk", "userDNs"),
+            "openid" => ("idp/openid/list-access-keys-bulk", "users"),
+            _ => ("list-access-keys-bulk", "users"),
+        };
+        let kind = match (self.svcacc_only, self.temp_only, self.users_only) {
+            (true, ..) => "svcacc-only",
+            (_, true, _) => "sts-only",
+            (.., true) => "users-only",
+            _ => "all",
+        };
+        let request = || {
+            let request = AdminRequest::new(&client, Method::GET, path).query("listType", kind);
+            let request = self
+                .users
+                .iter()
+                .fold(request, |request, user| request.query(users, user));
+            match provider {
+                Some((_, name)) => request.query("configName", name),
+                None => request.query("allConfigs", "true"),
+            }
+        };
+        if self.users.is_empty() && !self.own {
+            match request().query("all", "true").read_encrypted_json().await {
+                Err(error) if error.code() == "AccessDenied" && !self.all => {}
+                response => return response,
+            }
+        }
+        request().read_encrypted_json().await
+    }
+}
+
+fn format_user_keys(user: &str, keys: &Value) -> String {
+    let mut lines = vec![format!("User: {user}")];
+    for (kind, is_session) in [("stsKeys", true), ("serviceAccounts", false)] {
+        for key in array_items(&keys[kind]) {
+            let (name, expiration) = (str_field(key, "accessKey"), format_expiration(key));
+            lines.push(format!(
+                "  {name}, expires: {expiration}, sts: {is_session}"
+            ));
+        }
+    }
+    lines.join("\n")
+}
+
+/// The beginning of time stands for none.
+pub(super) fn format_expiration(key: &Value) -> &str {
+    let expiration = str_field(key, "expiration");
+    match parse_iso8601(expiration) {
+        Some(time) if time.as_millis() > 0 => expiration,
+        _ => "no-expiry",
+    }
+}
+
+/// Which key is told of.
+#[derive(Args)]
+pub(crate) struct KeyInfoArgs {
+    /// The server.
+    alias: String,
+    /// The access keys.
+    #[arg(value_name = "ACCESS-KEY", required = true)]
+    names: Vec<String>,
+    /// Print only its policy.
+    #[arg(long)]
+    policy: bool,
+}
+
+impl KeyInfoArgs {
+    pub(crate) async fn run(self, session: &Session, path: &str) -> Result<(), Error> {
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        for name in &self.names {
+            let request = |path| {
+                AdminRequest::new(&client, Method::GET, path)
+                    .query("accessKey", name)
+                    .read_encrypted_json()
+            };
+            let response = match request(path).await {
+                // Older releases of MinIO tell of each kind apart.
+                Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
+                    match request(SERVICE_ACCOUNT_INFO).await {
+                        Err(error) => request(SESSION_INFO).await.map_err(|_| error),
+                        response => response,
+                    }
+                }
+                response => response,
+            }?;
+            self.print(session, name, Value::Object(response))?;
+        }
+        Ok(())
+    }
+
+    fn print(&self, session: &Session, name: &str, mut info: Value) -> Result<(), Error> {
+        info["accessKey"] = name.into();
+        info["provider"] = info["userProvider"].clone();
+        info["policy"] = serde_json::from_str(str_field(&info, "policy")).unwrap_or_default();
+        if self.policy {
+            return match &info["policy"] {
+                Value::Null => Err(Error::Usage(format!(
+                    "`{name}` has no policy but those of its user"
+                ))),
+                policy => session.output.print_line(format!("{policy:#}")),
+            };
+        }
+        let policy = if info["impliedPolicy"] == true {
+            "implied"
+        } else {
+            "embedded"
+        };
+        let text = |name| str_field(&info, name);
+        let lines = [
+            ("AccessKey", name),
+            ("ParentUser", text("parentUser")),
+            ("Status", text("accountStatus")),
+            ("Policy", policy),
+            ("Name", text("name")),
+            ("Description", text("description")),
+            ("Expiration", format_expiration(&info)),
+        ];
+        let lines = lines.iter().filter(|(_, value)| !value.is_empty());
+        let lines: Vec<_> = lines
+            .map(|(title, value)| format!("{title}: {value}"))
+            .collect();
+        session.output.print(info, lines.join("\n"))
+    }
+}

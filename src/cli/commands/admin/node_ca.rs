@@ -1,0 +1,110 @@
+//! `admin node-ca`: rotates the CA that signs the node certificates.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use http::Method;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::admin::{AdminRequest, array_items, str_field};
+use crate::error::Error;
+use crate::output::Output;
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long `rotate` waits for the rotation, which continues without the client.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(120);
+const ROOT_FIRST_WARNING: &str = "anyone with the current root password can obtain the new CA. \
+    After a leak, or the loss of a drive, node or backup, run `admin root rotate` first, then \
+    rotate the CA again";
+
+/// Operations on the node CA.
+#[derive(Subcommand)]
+pub(crate) enum NodeCaCommand {
+    /// Replace the CA with a random one, so that the cluster secret no longer admits a node.
+    ///
+    /// After a leak, or the loss of a drive, node or backup, rotate the root password first.
+    Rotate {
+        /// The server, by an alias with root's credentials.
+        alias: String,
+        /// Also replace the keys that sign session tokens, which ends all STS sessions.
+        #[arg(long)]
+        revoke_sessions: bool,
+    },
+    /// Show the generation of the CA and the phase of its rotation on each node.
+    Status {
+        /// The server's alias.
+        alias: String,
+    },
+}
+
+impl NodeCaCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let status = match self {
+            Self::Rotate {
+                alias,
+                revoke_sessions,
+            } => rotate(&alias, revoke_sessions, session).await?,
+            Self::Status { alias } => read_status(&alias, session).await?,
+        };
+        let describe_node = |node: &Value| match node["online"] == true {
+            true => format!("\n  {}: {}", str_field(node, "address"), describe(node)),
+            false => format!("\n  {}: offline", str_field(node, "address")),
+        };
+        let nodes: String = array_items(&status["nodes"]).map(describe_node).collect();
+        let text = format!("Node CA: {}{nodes}", describe(&status));
+        session.output.print(status, text)
+    }
+}
+
+/// Starts a rotation, and returns the status once every online node has completed it.
+async fn rotate(alias: &str, revoke_sessions: bool, session: &Session) -> Result<Value, Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let mut status: Value = AdminRequest::new(&client, Method::POST, "node-ca/rotate")
+        .query("revokeSessions", &revoke_sessions.to_string())
+        .read_json()
+        .await?;
+    Output::print_warning(&session.program, ROOT_FIRST_WARNING);
+    let (generation, started) = (status["generation"].as_u64(), Instant::now());
+    let is_complete =
+        |state: &Value| state["generation"].as_u64() >= generation && state["phase"] == "complete";
+    let mut reported = String::new();
+    loop {
+        let is_pending = |node: &Value| node["online"] == true && !is_complete(node);
+        if is_complete(&status) && !array_items(&status["nodes"]).any(is_pending) {
+            return Ok(status);
+        }
+        if started.elapsed() > ROTATION_TIMEOUT {
+            return Err(Error::Usage(format!(
+                "the rotation is still running, or a node has not applied it: check `admin node-ca status {alias}`"
+            )));
+        }
+        let progress = describe(&status);
+        if progress != reported && !session.output.json && !session.output.quiet {
+            session.output.print_line(format!("Rotating: {progress}"))?;
+        }
+        reported = progress;
+        sleep(POLL_INTERVAL).await;
+        match read_status(alias, session).await {
+            Ok(latest) => status = latest,
+            Err(error) if error.is_retryable() => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+async fn read_status(alias: &str, session: &Session) -> Result<Value, Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    AdminRequest::new(&client, Method::GET, "node-ca/status")
+        .read_json()
+        .await
+}
+
+fn describe(status: &Value) -> String {
+    format!(
+        "generation {}, {}",
+        status["generation"],
+        str_field(status, "phase")
+    )
+}

@@ -1,0 +1,175 @@
+//! `admin prometheus`: what Prometheus needs to read the metrics of a server.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use clap::{Args, Subcommand, ValueEnum};
+use hmac::{Hmac, KeyInit, Mac};
+use http::{HeaderValue, Method};
+use serde_json::{Map, Value, json};
+use sha2::Sha512;
+
+use crate::commands::admin::operations::value_name;
+use crate::config::Alias;
+use crate::error::Error;
+use crate::request::ApiRequest;
+use crate::s3_client::now;
+use crate::session::Session;
+
+/// For how long a token is good: nobody wants to change the configuration of Prometheus often.
+const SCRAPE_TOKEN_TTL: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// For how long one is good that is used at once: clocks differ.
+const ONE_SHOT_TOKEN_TTL: Duration = Duration::from_secs(900);
+
+/// What is done about it.
+#[derive(Subcommand)]
+pub(crate) enum PrometheusCommand {
+    /// Print a job for Prometheus, with a token that the keys of the alias sign.
+    Generate {
+        #[command(flatten)]
+        args: MetricsArgs,
+        /// Without a token, for a server whose metrics anybody may read.
+        #[arg(long)]
+        public: bool,
+    },
+    /// Print the metrics, as Prometheus reads them.
+    Metrics(MetricsArgs),
+}
+
+/// A page of metrics.
+#[derive(Args)]
+pub(crate) struct MetricsArgs {
+    /// The server.
+    alias: String,
+    /// The metric group. By default, `cluster` in version 2 and all groups in version 3.
+    metrics: Option<MetricGroup>,
+    /// The version of the metrics API.
+    #[arg(long, default_value = "v2", value_parser = ["v2", "v3"])]
+    api_version: String,
+}
+
+impl MetricsArgs {
+    fn path(&self) -> Result<String, Error> {
+        use MetricGroup::{Api, Audit, Bucket, Cluster, Node, Resource, System};
+        match (self.api_version.as_str(), self.metrics) {
+            ("v2", None) => Ok("minio/v2/metrics/cluster".to_owned()),
+            (_, None) => Ok("minio/metrics/v3".to_owned()),
+            ("v2", Some(group @ (Cluster | Node | Bucket | Resource))) => {
+                Ok(format!("minio/v2/metrics/{}", value_name(&group)))
+            }
+            ("v3", Some(group @ (Cluster | Api | System | Audit))) => {
+                Ok(format!("minio/metrics/v3/{}", value_name(&group)))
+            }
+            (version, Some(group)) => Err(Error::Usage(format!(
+                "metrics API {version} has no group {}; change --api-version",
+                value_name(&group)
+            ))),
+        }
+    }
+}
+
+/// Which metrics there are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum MetricGroup {
+    /// Of all nodes together.
+    Cluster,
+    /// Of the node that is asked.
+    Node,
+    /// Of each bucket.
+    Bucket,
+    /// Of the machine.
+    Resource,
+    /// S3 requests (version 3).
+    Api,
+    /// Drives and the process (version 3).
+    System,
+    /// Audit targets (version 3).
+    Audit,
+}
+
+impl PrometheusCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (Self::Generate { args, .. } | Self::Metrics(args)) = &self;
+        let alias = session.parse_remote(&args.alias)?.alias;
+        let entry = session.config.alias(&alias).unwrap_or_default();
+        let path = args.path()?;
+        let Self::Generate { public, .. } = self else {
+            return print_metrics(session, &alias, &entry, &path).await;
+        };
+        let (scheme, host) = entry.url.split_once("://").unwrap_or(("http", &entry.url));
+        let job = match args.metrics.unwrap_or(MetricGroup::Cluster) {
+            MetricGroup::Cluster => "minio-job".to_owned(),
+            other => format!("minio-job-{}", value_name(&other)),
+        };
+        let mut record = json!({ "jobName": job, "metricsPath": format!("/{path}"), "scheme": scheme, "staticConfigs": [{ "targets": [host] }] });
+        let mut bearer = String::new();
+        if !public {
+            session.client(&alias)?.require_secret()?;
+            let token = bearer_token(&entry, SCRAPE_TOKEN_TTL);
+            bearer = format!("\n  bearer_token: {token}");
+            record["bearerToken"] = token.into();
+        }
+        let text = format!(
+            "scrape_configs:\n- job_name: {job}{bearer}\n  metrics_path: /{path}\n  scheme: {scheme}\n  static_configs:\n  - targets: ['{host}']"
+        );
+        session.output.print(record, text)
+    }
+}
+
+async fn print_metrics(
+    session: &Session,
+    alias: &str,
+    entry: &Alias,
+    path: &str,
+) -> Result<(), Error> {
+    // A signature would take the place of the token.
+    let client = session.new_client(alias, &Alias::new(&entry.url, "", ""))?;
+    let bearer = HeaderValue::from_str(&format!(
+        "Bearer {}",
+        bearer_token(entry, ONE_SHOT_TOKEN_TTL)
+    ));
+    let bearer = bearer.expect("a token is of base64 and dots");
+    let response = client
+        .send(&ApiRequest::service(Method::GET, path).header("authorization", bearer))
+        .await?;
+    let page = String::from_utf8_lossy(&response.body);
+    let families = page.split("# HELP ").filter_map(parse_family);
+    session.output.print(families.collect(), page.trim_end())
+}
+
+/// One metric with its samples, in the fields of `mc`.
+fn parse_family(text: &str) -> Option<Value> {
+    let mut lines = text.lines();
+    let (name, help) = lines.next()?.split_once(' ')?;
+    let kind = lines.next()?.rsplit(' ').next()?.to_uppercase();
+    let sample = |line: &str| {
+        let (series, value) = line.rsplit_once(' ')?;
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        let labels = labels
+            .trim_end_matches("\"}")
+            .split("\",")
+            .filter_map(|label| label.split_once("=\""));
+        let labels: Map<String, Value> = labels
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        Some(json!({ "name": name, "labels": labels, "value": value }))
+    };
+    let samples: Value = lines.filter_map(sample).collect();
+    Some(json!({ "name": name, "help": help, "type": kind, "metrics": samples }))
+}
+
+/// A JSON web token (RFC 7519) with HS512.
+fn bearer_token(alias: &Alias, lifetime: Duration) -> String {
+    let expires = now().as_secs() + lifetime.as_secs();
+    let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS512","typ":"JWT"}"#);
+    let claims = json!({ "exp": expires, "sub": alias.access_key, "iss": "prometheus" });
+    let signing_input = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
+    let mut mac = Hmac::<Sha512>::new_from_slice(alias.secret_key.as_bytes())
+        .expect("HMAC takes keys of any length");
+    mac.update(signing_input.as_bytes());
+    format!(
+        "{signing_input}.{}",
+        URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes())
+    )
+}

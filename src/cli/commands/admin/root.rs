@@ -1,0 +1,165 @@
+//! `admin root`: the credential that may do everything.
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::admin::{AdminRequest, array_items, str_field};
+use crate::commands::admin::users::generate_secret;
+use crate::config::{Alias, Config};
+use crate::error::Error;
+use crate::input;
+use crate::request::ApiRequest;
+use crate::session::Session;
+
+/// What is done about root.
+#[derive(Subcommand)]
+pub(crate) enum RootCommand {
+    /// Give root another secret key, which counts on all nodes at once, and the alias with it.
+    ///
+    /// Revokes root's sessions, and lists root's access keys, which remain valid.
+    Rotate {
+        /// The server, by an alias with the keys of root.
+        alias: String,
+        /// The new secret key, or `-` to read it from standard input. Generated if omitted.
+        #[arg(long)]
+        secret_key: Option<String>,
+    },
+}
+
+impl RootCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let Self::Rotate { alias, secret_key } = self;
+        let chosen = match secret_key.as_deref() {
+            Some("-") => Some(input::read_secret("Secret key: ")?),
+            _ => secret_key,
+        };
+        if chosen.as_deref() == Some("") {
+            return Err(Error::Usage("the new secret key is empty".to_owned()));
+        }
+        rotate(session, &session.parse_remote(&alias)?.alias, chosen).await
+    }
+}
+
+/// The new secret is in the configuration before the server hears of it: if the answer is lost, nobody else knows it.
+/// Until it is known whether it counts, no other one is made.
+async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result<(), Error> {
+    let mut config = Config::read(session.config.directory().to_owned(), &BTreeMap::new())?;
+    let mut old = session.config.alias(name).unwrap_or_default();
+    if config.alias(name).as_ref() != Some(&old) {
+        return Err(Error::Usage(format!(
+            "a variable has the keys of `{name}`, and would keep the old ones: use an alias that `alias set` made"
+        )));
+    }
+    session.new_client(name, &old)?.require_secret()?;
+    if let Some(next) = old.with_next_secret()
+        && credentials_valid(session, name, &next).await?
+    {
+        old = next;
+    }
+    if old.next_secret_key.is_empty() {
+        old.next_secret_key = chosen.clone().map_or_else(generate_secret, Ok)?;
+    } else if chosen
+        .as_ref()
+        .is_some_and(|secret| *secret != old.next_secret_key)
+    {
+        return Err(Error::Usage(
+            "an earlier rotation may still take effect: finish it first, without --secret-key"
+                .to_owned(),
+        ));
+    }
+    let mut save = |alias: &Alias| {
+        config.update_aliases(|aliases| aliases.insert(name.to_owned(), alias.clone()))
+    };
+    save(&old)?;
+    let new = old.with_next_secret().unwrap_or_default();
+    let result = send_rotation(session, name, &old, &new).await;
+    let rejection = result.map_err(|error| {
+        Error::Usage(format!(
+            "{error}. Whether root has its new secret key is not known: give the command again, which knows both"
+        ))
+    })?;
+    if let Some(error) = rejection {
+        old.next_secret_key.clear();
+        save(&old)?;
+        return Err(error);
+    }
+    save(&new)?;
+    let mut record = json!({ "alias": name, "accessKey": new.access_key });
+    let mut line = format!("Root of `{name}` has a new secret key, and so has the alias.");
+    if chosen.is_none() {
+        line = format!("{line}\nSecret Key: {}", new.secret_key);
+        record["secretKey"] = new.secret_key.as_str().into();
+    }
+    line.push_str("\nRoot's sessions are revoked.");
+    // The rotation has succeeded, so a failure here must not hide the new secret key.
+    match list_access_keys(session, name, &new).await {
+        Ok(keys) => {
+            line = match keys.is_empty() {
+                true => format!("{line} Root has no access keys."),
+                false => format!(
+                    "{line} These access keys of root remain; remove any that you do not recognize:\n  {}",
+                    keys.join("\n  ")
+                ),
+            };
+            record["remainingAccessKeys"] = keys.into();
+        }
+        Err(error) => {
+            line = format!(
+                "{line} Root's access keys remain, but could not be listed: {error}. Run `admin accesskey list {name}`."
+            );
+            record["remainingAccessKeysError"] = error.to_string().into();
+        }
+    }
+    session.output.print(record, line)
+}
+
+/// Returns the access keys of the user that `alias` signs as.
+async fn list_access_keys(
+    session: &Session,
+    name: &str,
+    alias: &Alias,
+) -> Result<Vec<String>, Error> {
+    let client = session.new_client(name, alias)?;
+    let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
+    let response: Value = request.read_encrypted_json().await?;
+    let keys = array_items(&response["accounts"]).map(|key| str_field(key, "accessKey").to_owned());
+    Ok(keys.collect())
+}
+
+/// Has root sign as `new` does. Says why not, if it surely does not; fails if that is not known.
+async fn send_rotation(
+    session: &Session,
+    name: &str,
+    old: &Alias,
+    new: &Alias,
+) -> Result<Option<Error>, Error> {
+    let client = session.new_client(name, old)?;
+    let document = json!({ "secretKey": new.secret_key });
+    let rotate =
+        AdminRequest::new(&client, Method::PUT, "rotate-root").encrypted_json(&document)?;
+    let Err(error) = rotate.send().await else {
+        return Ok(None);
+    };
+    // It is refused a second time if only the first answer was lost.
+    match credentials_valid(session, name, new).await? {
+        true => Ok(None),
+        false if error.is_retryable() => Err(error),
+        false => Ok(Some(error)),
+    }
+}
+
+/// Whether a server knows these keys. Nothing may be done as long as it does not say.
+async fn credentials_valid(session: &Session, name: &str, alias: &Alias) -> Result<bool, Error> {
+    let client = session.new_client(name, alias)?;
+    match client.send(&ApiRequest::service(Method::GET, "")).await {
+        Ok(_) => Ok(true),
+        // A proxy's refusal, or one for the clock, says nothing of them.
+        Err(error) if matches!(error.code(), "SignatureDoesNotMatch" | "InvalidAccessKeyId") => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,273 @@
+//! `admin user`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use auth::SecretKey;
+use clap::{Args, Subcommand};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::admin::AdminRequest;
+use crate::commands::admin::{groups, key_info, keys};
+use crate::error::Error;
+use crate::input;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+/// What is done about users.
+#[derive(Subcommand)]
+pub(crate) enum UserCommand {
+    /// Make a user, or give one another secret key.
+    Add {
+        /// The server.
+        alias: String,
+        /// The name, which is the access key. Without it, a line of the standard input.
+        name: Option<String>,
+        /// Without it, a line that is piped in; if none comes in 3 seconds, a strong one is made and printed.
+        secret: Option<String>,
+    },
+    /// Remove users, with the access keys of their programs.
+    #[command(visible_alias = "rm")]
+    Remove(UsersArgs),
+    /// Let users sign again.
+    Enable(UsersArgs),
+    /// Refuse users, and their programs.
+    Disable(UsersArgs),
+    /// List all users.
+    #[command(visible_alias = "ls")]
+    List {
+        /// The server.
+        alias: String,
+    },
+    /// Say what is known of a user.
+    Info {
+        /// The server.
+        alias: String,
+        /// The user.
+        name: String,
+    },
+    /// Access keys of programs; see `admin accesskey`.
+    #[command(subcommand)]
+    Svcacct(keys::AccessKeyCommand),
+    /// Print all that the policies of a user and of their groups say, as one.
+    Policy {
+        /// The server.
+        alias: String,
+        /// The user.
+        name: String,
+    },
+    /// Temporary access keys.
+    #[command(subcommand)]
+    Sts(StsCommand),
+}
+
+/// What is done about temporary access keys.
+#[derive(Subcommand)]
+pub(crate) enum StsCommand {
+    /// Say what is known of one.
+    Info(key_info::KeyInfoArgs),
+}
+
+/// Some users.
+#[derive(Args)]
+pub(crate) struct UsersArgs {
+    /// The server.
+    alias: String,
+    /// Their names.
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct UserInfo {
+    policy_name: String,
+    status: String,
+    member_of: Vec<String>,
+}
+
+impl UserCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        match self {
+            Self::Add {
+                alias,
+                name,
+                secret,
+            } => {
+                let name = name.map_or_else(|| input::read_secret("Access key: "), Ok)?;
+                add(session, &alias, &name, secret).await
+            }
+            Self::Policy { alias, name } => print_merged_policy(session, &alias, &name).await,
+            Self::Sts(StsCommand::Info(info)) => info.run(session, key_info::SESSION_INFO).await,
+            Self::Svcacct(keys::AccessKeyCommand::Info(info)) => {
+                info.run(session, key_info::SERVICE_ACCOUNT_INFO).await
+            }
+            Self::Svcacct(keys::AccessKeyCommand::List(list)) => list.run_flat(session).await,
+            Self::Remove(users) => {
+                for_each_user(session, &users, remove, "Removed", "removed").await
+            }
+            Self::Enable(users) => {
+                for_each_user(session, &users, enable, "Enabled", "enabled").await
+            }
+            Self::Disable(users) => {
+                for_each_user(session, &users, disable, "Disabled", "disabled").await
+            }
+            Self::List { alias } => list(session, &alias).await,
+            Self::Info { alias, name } => info(session, &alias, &name).await,
+            Self::Svcacct(command) => command.run(session, "builtin").await,
+        }
+    }
+}
+
+fn remove<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
+    AdminRequest::new(client, Method::DELETE, "remove-user").query("accessKey", name)
+}
+
+fn enable<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
+    let request = AdminRequest::new(client, Method::PUT, "set-user-status");
+    request.query("accessKey", name).query("status", "enabled")
+}
+
+fn disable<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
+    let request = AdminRequest::new(client, Method::PUT, "set-user-status");
+    request.query("accessKey", name).query("status", "disabled")
+}
+
+/// Does the same to each.
+async fn for_each_user(
+    session: &Session,
+    users: &UsersArgs,
+    request: for<'a> fn(&'a S3Client, &str) -> AdminRequest<'a>,
+    action: &str,
+    status: &str,
+) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(&users.alias)?.alias)?;
+    for name in &users.names {
+        request(&client, name).send().await?;
+        let record = json!({ "accessKey": name, "userStatus": status });
+        session
+            .output
+            .print(record, format!("{action} user `{name}` successfully."))?;
+    }
+    Ok(())
+}
+
+/// One that nobody guesses.
+pub(crate) fn generate_secret() -> Result<String, Error> {
+    let mut random = [0; 40];
+    getrandom::fill(&mut random).map_err(|error| std::io::Error::other(error.to_string()))?;
+    Ok(SecretKey::from_random(&random).reveal().to_owned())
+}
+
+async fn add(
+    session: &Session,
+    alias: &str,
+    name: &str,
+    secret: Option<String>,
+) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let secret = match secret {
+        None => input::read_piped_line().await?,
+        given => given,
+    };
+    let (secret, generated) = match secret {
+        Some(secret) => (secret, None),
+        None => {
+            let secret = generate_secret()?;
+            (secret.clone(), Some(secret))
+        }
+    };
+    let document = json!({ "secretKey": secret, "status": "enabled" });
+    let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
+    add.encrypted_json(&document)?.send().await?;
+    let record = json!({ "accessKey": name, "secretKey": secret, "userStatus": "enabled" });
+    // A secret that somebody typed is theirs; one that was made is printed this one time.
+    let generated = generated
+        .map(|secret| format!("\nSecret Key: {secret}"))
+        .unwrap_or_default();
+    session.output.print(
+        record,
+        format!("Added user `{name}` successfully.{generated}"),
+    )
+}
+
+async fn list(session: &Session, alias: &str) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let users: BTreeMap<String, UserInfo> = AdminRequest::new(&client, Method::GET, "list-users")
+        .read_encrypted_json()
+        .await?;
+    let mut groups = BTreeMap::new();
+    for (name, user) in users {
+        let line = format!("{:<10} {name:<21} {}", user.status, user.policy_name);
+        let record = user_record(&client, &name, &user, &mut groups).await;
+        session.output.print(record, line.trim_end())?;
+    }
+    Ok(())
+}
+
+async fn get_user(client: &S3Client, name: &str) -> Result<UserInfo, Error> {
+    let request = AdminRequest::new(client, Method::GET, "user-info");
+    request.query("accessKey", name).read_json().await
+}
+
+async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let user = get_user(&client, name).await?;
+    let mut names: BTreeSet<String> = user
+        .policy_name
+        .split_terminator(',')
+        .map(str::to_owned)
+        .collect();
+    for group in &user.member_of {
+        names.extend(groups::policies(&client, group).await?);
+    }
+    let mut statements = Vec::new();
+    for name in &names {
+        let request =
+            AdminRequest::new(&client, Method::GET, "info-canned-policy").query("name", name);
+        let response: Value = request.query("v", "2").read_json().await?;
+        match &response["Policy"]["Statement"] {
+            Value::Array(list) => statements.extend_from_slice(list),
+            statement => statements.push(statement.clone()),
+        }
+    }
+    session
+        .output
+        .print_line(json!({ "Version": "2012-10-17", "Statement": statements }))
+}
+
+async fn info(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let user = get_user(&client, name).await?;
+    let line = format!(
+        "AccessKey: {name}\nStatus: {}\nPolicyName: {}\nMemberOf: [{}]",
+        user.status,
+        user.policy_name,
+        user.member_of.join(" ")
+    );
+    let record = user_record(&client, name, &user, &mut BTreeMap::new()).await;
+    session.output.print(record, line)
+}
+
+/// For programs. `groups` keeps the policies of those that were asked for already.
+async fn user_record(
+    client: &S3Client,
+    name: &str,
+    user: &UserInfo,
+    groups: &mut BTreeMap<String, Value>,
+) -> Value {
+    let mut member_of = Vec::new();
+    for group in &user.member_of {
+        if !groups.contains_key(group) {
+            // Whoever may see users need not see groups.
+            let policies = groups::policies(client, group).await.unwrap_or_default();
+            groups.insert(
+                group.clone(),
+                json!({ "name": group, "policies": policies }),
+            );
+        }
+        member_of.extend(groups.get(group).cloned());
+    }
+    json!({ "accessKey": name, "policyName": user.policy_name, "userStatus": user.status, "memberOf": member_of })
+}

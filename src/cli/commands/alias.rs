@@ -1,0 +1,202 @@
+//! `alias`: which servers there are.
+
+use std::fs;
+use std::io::{Read, stdin};
+
+use clap::Subcommand;
+use http::Method;
+use serde_json::json;
+
+use crate::config::{Alias, is_valid_alias};
+use crate::error::Error;
+use crate::input;
+use crate::request::ApiRequest;
+use crate::session::Session;
+
+/// What is done about aliases.
+#[derive(Subcommand)]
+pub(crate) enum AliasCommand {
+    /// Name a server, once it has answered.
+    #[command(alias = "add")]
+    Set {
+        /// The name.
+        alias: String,
+        /// Such as https://minio.example.net:9000.
+        url: String,
+        /// Asked for if it is left out; empty to be anybody.
+        access_key: Option<String>,
+        /// Asked for if it is left out.
+        #[arg(allow_hyphen_values = true)]
+        secret_key: Option<String>,
+        /// How requests are signed.
+        #[arg(long = "api", value_name = "S3v4", value_parser = ["S3v4", "s3v4", "S3V4"], default_value = "S3v4", hide = true)]
+        _api: String,
+        /// Whether buckets are in the path of a URL, or in its host.
+        #[arg(long, value_parser = ["auto", "on", "off"], default_value = "auto")]
+        path: String,
+    },
+    /// List the servers with their keys.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only this one.
+        alias: Option<String>,
+    },
+    /// Forget a server.
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Its name.
+        alias: String,
+    },
+    /// Name a server by a file of JSON.
+    Import {
+        /// The name.
+        alias: String,
+        /// The file; without it, the standard input.
+        file: Option<String>,
+    },
+    /// Print a server as JSON, for `alias import`.
+    Export {
+        /// Its name.
+        alias: String,
+    },
+}
+
+/// `config host`, as old manuals have it.
+#[derive(Subcommand)]
+pub(crate) enum LegacyConfigCommand {
+    /// See `alias`.
+    #[command(subcommand)]
+    Host(AliasCommand),
+}
+
+impl AliasCommand {
+    pub(crate) async fn run(self, session: &mut Session) -> Result<(), Error> {
+        match self {
+            Self::Set {
+                alias,
+                url,
+                access_key,
+                secret_key,
+                path,
+                ..
+            } => {
+                let (access_key, secret_key) = read_credentials(access_key, secret_key)?;
+                let mut entry = Alias::new(&url, access_key.trim(), secret_key.trim());
+                entry.path = path;
+                set(session, alias, entry).await
+            }
+            Self::Import { alias, file } => {
+                let text = match file.as_deref() {
+                    None | Some("-") => {
+                        let mut text = String::new();
+                        stdin().read_to_string(&mut text).map(|_| text)
+                    }
+                    Some(path) => fs::read_to_string(path),
+                };
+                let name = file.unwrap_or_else(|| "-".to_owned());
+                let text = text.map_err(Error::file(name.as_ref()))?;
+                let entry = serde_json::from_str(&text);
+                let entry = entry
+                    .map_err(|error| Error::Usage(format!("`{name}` is no alias: {error}")))?;
+                set(session, alias, entry).await
+            }
+            Self::List { alias } => list(session, alias.as_deref()),
+            Self::Remove { alias } => {
+                if session
+                    .config
+                    .update_aliases(|aliases| aliases.remove(&alias))?
+                    .is_none()
+                {
+                    return Err(unknown_alias(&alias));
+                }
+                let record = json!({ "alias": alias, "URL": "" });
+                session
+                    .output
+                    .print(record, format!("Removed `{alias}` successfully."))
+            }
+            Self::Export { alias } => {
+                let entry = session
+                    .config
+                    .alias(&alias)
+                    .ok_or_else(|| unknown_alias(&alias))?;
+                let text = serde_json::to_string(&entry);
+                session
+                    .output
+                    .print_line(text.map_err(|_| Error::InvalidResponse(alias))?)
+            }
+        }
+    }
+}
+
+fn unknown_alias(alias: &str) -> Error {
+    Error::Usage(format!(
+        "`{alias}` is no alias of the configuration: `alias list` shows those that there are"
+    ))
+}
+
+/// Both keys; those that were not given come from the standard input, unseen by whoever looks on.
+fn read_credentials(
+    access_key: Option<String>,
+    secret_key: Option<String>,
+) -> Result<(String, String), Error> {
+    let access_key = access_key.map_or_else(|| input::read_secret("Access key: "), Ok)?;
+    let secret_key = match (access_key.trim(), secret_key) {
+        (_, Some(secret_key)) => secret_key,
+        ("", None) => String::new(),
+        (_, None) => input::read_secret("Secret key: ")?,
+    };
+    Ok((access_key, secret_key))
+}
+
+/// Keeps a server under a name, if it is there and knows the keys.
+async fn set(session: &mut Session, name: String, entry: Alias) -> Result<(), Error> {
+    if !is_valid_alias(&name) {
+        let rule = "a letter, and then letters, digits, `-` and `_`";
+        return Err(Error::Usage(format!(
+            "`{name}` cannot be an alias: it is {rule}"
+        )));
+    }
+    let client = session.new_client(&name, &entry)?;
+    match client.send(&ApiRequest::service(Method::GET, "")).await {
+        // Who may not list all buckets may do other things.
+        Err(error) if error.code() != "AccessDenied" => return Err(error),
+        _ => {}
+    }
+    let record = json!({ "alias": name, "URL": entry.url, "accessKey": entry.access_key, "secretKey": entry.secret_key, "api": entry.api, "path": entry.path });
+    session
+        .config
+        .update_aliases(|aliases| aliases.insert(name.clone(), entry))?;
+    session
+        .output
+        .print(record, format!("Added `{name}` successfully."))
+}
+
+fn list(session: &Session, only: Option<&str>) -> Result<(), Error> {
+    let aliases = session.config.aliases();
+    if let Some(name) = only.filter(|name| !aliases.contains_key(*name)) {
+        return Err(unknown_alias(name));
+    }
+    for (name, entry) in aliases
+        .iter()
+        .filter(|(name, _)| only.is_none_or(|only| only == name.as_str()))
+    {
+        let Alias {
+            url,
+            access_key,
+            secret_key,
+            api,
+            path,
+            ..
+        } = entry;
+        let record = json!({
+            "alias": name, "URL": url, "accessKey": access_key, "secretKey": secret_key, "api": api, "path": path,
+            "src": session.config.source(name),
+        });
+        let line = format!(
+            "{}\n  URL       : {url}\n  AccessKey : {access_key}\n  SecretKey : {secret_key}\n  API       : {api}\n  Path      : {path}\n",
+            session.output.bold(name)
+        );
+        session.output.print(record, line)?;
+    }
+    Ok(())
+}

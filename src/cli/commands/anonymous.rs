@@ -1,0 +1,450 @@
+//! `anonymous`: what anybody may do with a bucket, without any key.
+
+use std::fs;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::admin::array_items;
+use crate::error::Error;
+use crate::list::Depth;
+use crate::location::{Location, RemotePath};
+use crate::request::ApiRequest;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+/// Says what anybody may do.
+#[derive(Args)]
+pub(crate) struct AnonymousArgs {
+    #[command(subcommand)]
+    command: AnonymousCommand,
+    /// For `links`: also of what is in folders.
+    #[arg(short, long, global = true)]
+    recursive: bool,
+}
+
+/// What is done about it.
+#[derive(Subcommand)]
+enum AnonymousCommand {
+    /// Let anybody do this with a bucket or folder, and nothing else.
+    Set {
+        /// What.
+        permission: Permission,
+        /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
+        path: String,
+    },
+    /// Set the policy of a bucket.
+    SetJson {
+        /// A file.
+        file: PathBuf,
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+    /// Say what anybody may do.
+    Get {
+        /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
+        path: String,
+    },
+    /// Print the policy of a bucket.
+    GetJson {
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+    /// Say of which folders of a bucket anybody may do what.
+    #[command(visible_alias = "ls")]
+    List {
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+    /// Print the URL of each object, for anybody who may fetch it.
+    Links {
+        /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
+        path: String,
+    },
+}
+
+/// What anybody may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Permission {
+    /// Nothing.
+    #[value(alias = "none")]
+    Private,
+    /// List and fetch.
+    #[value(alias = "readonly")]
+    Download,
+    /// Make objects.
+    #[value(alias = "writeonly")]
+    Upload,
+    /// All of it.
+    #[value(alias = "readwrite")]
+    Public,
+}
+
+impl Permission {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Private => "private",
+            Self::Download => "download",
+            Self::Upload => "upload",
+            Self::Public => "public",
+        }
+    }
+
+    fn allows_read(self) -> bool {
+        matches!(self, Self::Download | Self::Public)
+    }
+
+    fn allows_write(self) -> bool {
+        matches!(self, Self::Upload | Self::Public)
+    }
+}
+
+impl AnonymousArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        match (self.recursive, self.command) {
+            (false, command) => command.run(session, Depth::Shallow).await,
+            (true, command @ AnonymousCommand::Links { .. }) => {
+                command.run(session, Depth::Recursive).await
+            }
+            (true, _) => Err(Error::Usage("--recursive is for `links`".to_owned())),
+        }
+    }
+}
+
+impl AnonymousCommand {
+    async fn run(self, session: &Session, depth: Depth) -> Result<(), Error> {
+        let (Self::Set { path, .. }
+        | Self::SetJson { path, .. }
+        | Self::Get { path }
+        | Self::GetJson { path }
+        | Self::List { path }
+        | Self::Links { path }) = &self;
+        let (client, target) = session.resolve_bucket(path)?;
+        let report = |operation: &str, permission: &str, line: String| {
+            let record =
+                json!({ "operation": operation, "bucket": path, "permission": permission });
+            session
+                .output
+                .print(record, format!("Access permission for `{path}` is {line}"))
+        };
+        match &self {
+            Self::Set { permission, .. } => {
+                let policy = with_permission(
+                    get_policy(&client, &target.bucket).await?,
+                    &target,
+                    *permission,
+                );
+                put_policy(&client, &target.bucket, &policy).await?;
+                // Folders below it may be open still.
+                let name = permission_name(&policy, &target);
+                report("set", name, format!("set to `{name}`"))
+            }
+            Self::SetJson { file, .. } => {
+                let text = fs::read_to_string(file).map_err(Error::file(file))?;
+                let policy = serde_json::from_str(&text).map_err(|error| {
+                    Error::Usage(format!("`{}` is no policy: {error}", file.display()))
+                })?;
+                put_policy(&client, &target.bucket, &policy).await?;
+                report(
+                    "set-json",
+                    "custom",
+                    format!("set from `{}`", file.display()),
+                )
+            }
+            Self::Get { .. } | Self::GetJson { .. } => {
+                let policy = get_policy(&client, &target.bucket).await?;
+                let name = permission_name(&policy, &target);
+                let (operation, line) = match self {
+                    Self::Get { .. } => {
+                        ("get", format!("Access permission for `{path}` is `{name}`"))
+                    }
+                    _ => ("get-json", format!("{policy:#}")),
+                };
+                let record = json!({ "operation": operation, "bucket": path, "permission": name, "anonymous": policy });
+                session.output.print(record, line)
+            }
+            Self::List { .. } => list(
+                session,
+                &get_policy(&client, &target.bucket).await?,
+                &target,
+            ),
+            Self::Links { .. } => print_public_urls(session, &client, &target, depth).await,
+        }
+    }
+}
+
+fn list(session: &Session, policy: &Value, target: &RemotePath) -> Result<(), Error> {
+    for key in public_prefixes(policy, &target.bucket) {
+        let name = format!("{}/{key}*", target.bucket);
+        let permission = rule_name(permission_name(
+            policy,
+            &RemotePath {
+                key,
+                ..target.clone()
+            },
+        ));
+        let record = json!({ "resource": name, "allow": permission });
+        session
+            .output
+            .print(record, format!("{name} => {permission}"))?;
+    }
+    Ok(())
+}
+
+/// What anybody may do, in one word.
+pub(crate) fn permission_name(policy: &Value, target: &RemotePath) -> &'static str {
+    match granted_permission(policy, target) {
+        Permission::Private if policy["Statement"] != json!([]) => "custom",
+        permission => permission.name(),
+    }
+}
+
+/// What `mc` calls that in lists.
+pub(crate) fn rule_name(summary: &str) -> &str {
+    match summary {
+        "private" => "none",
+        "download" => "readonly",
+        "upload" => "writeonly",
+        "public" => "readwrite",
+        other => other,
+    }
+}
+
+async fn print_public_urls(
+    session: &Session,
+    client: &S3Client,
+    target: &RemotePath,
+    depth: Depth,
+) -> Result<(), Error> {
+    let policy = get_policy(client, &target.bucket).await?;
+    let public = public_prefixes(&policy, &target.bucket)
+        .into_iter()
+        .map(|key| RemotePath {
+            key,
+            ..target.clone()
+        });
+    let public: Vec<RemotePath> = public
+        .filter(|folder| granted_permission(&policy, folder).allows_read())
+        .collect();
+    let mut list = session.list(&Location::Remote(target.clone()), depth)?;
+    while let Some(entry) = list.next().await? {
+        let key = target.join(&entry.name).key;
+        if public.iter().any(|folder| key.starts_with(&folder.key)) {
+            let url = client.object_url(&target.bucket, &key);
+            session.output.print(json!({ "url": url }), &url)?;
+        }
+    }
+    Ok(())
+}
+
+/// The policy of a bucket; one without statements if it has none.
+pub(crate) async fn get_policy(client: &S3Client, bucket: &str) -> Result<Value, Error> {
+    let request = ApiRequest::new(Method::GET, bucket, "").query("policy", "");
+    match client.send(&request).await {
+        Ok(response) => serde_json::from_slice(&response.body)
+            .map_err(|_| Error::InvalidResponse(bucket.to_owned())),
+        Err(error) if error.code() == "NoSuchBucketPolicy" => {
+            Ok(json!({ "Version": "2012-10-17", "Statement": [] }))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn put_policy(client: &S3Client, bucket: &str, policy: &Value) -> Result<(), Error> {
+    let empty = policy["Statement"].as_array().is_some_and(Vec::is_empty);
+    let method = if empty { Method::DELETE } else { Method::PUT };
+    let mut request = ApiRequest::new(method, bucket, "").query("policy", "");
+    if !empty {
+        request = request.body(policy.to_string()).with_content_md5();
+    }
+    client.send(&request).await.map(drop)
+}
+
+/// The name that policies have for all objects whose keys begin so.
+fn objects_arn(target: &RemotePath) -> String {
+    format!("arn:aws:s3:::{}/{}*", target.bucket, target.key)
+}
+
+/// One value, or a list of one.
+fn is_only(value: &Value, expected: &str) -> bool {
+    match value {
+        Value::Array(values) => values.len() == 1 && values[0] == expected,
+        value => value == expected,
+    }
+}
+
+/// One value, or a list that has it.
+fn contains_value(value: &Value, expected: &str) -> bool {
+    value == expected || array_items(value).any(|item| item == expected)
+}
+
+/// Takes a value out of a list that has others, too.
+fn remove_from_list(statement: &mut Value, path: &str, unwanted: &str) {
+    if let Some(Value::Array(values)) = statement.pointer_mut(path)
+        && values.iter().any(|value| value != unwanted)
+    {
+        values.retain(|value| value != unwanted);
+    }
+}
+
+fn is_public_allow(statement: &Value) -> bool {
+    let principal = &statement["Principal"];
+    statement["Effect"] == "Allow" && (principal == "*" || is_only(&principal["AWS"], "*"))
+}
+
+/// The policy with this permission for these objects, and all else as it was.
+fn with_permission(mut policy: Value, target: &RemotePath, permission: Permission) -> Value {
+    let (objects, bucket) = (
+        objects_arn(target),
+        format!("arn:aws:s3:::{}", target.bucket),
+    );
+    let condition = match target.key.as_str() {
+        "" => Value::Null,
+        prefix => json!({ "StringEquals": { "s3:prefix": [prefix] } }),
+    };
+    let is_replaced = |statement: &Value| {
+        let matches_bucket =
+            is_only(&statement["Resource"], &bucket) && statement["Condition"] == condition;
+        is_public_allow(statement) && (matches_bucket || is_only(&statement["Resource"], &objects))
+    };
+    let mut statements: Vec<Value> = policy["Statement"].as_array().cloned().unwrap_or_default();
+    statements.retain(|statement| !is_replaced(statement));
+    // `mc` joins the statements of folders that have the same permission.
+    for statement in statements.iter_mut().filter(|item| is_public_allow(item)) {
+        remove_from_list(statement, "/Resource", &objects);
+        remove_from_list(statement, "/Condition/StringEquals/s3:prefix", &target.key);
+    }
+    let allow = |actions: Vec<&str>, resource: &str| json!({ "Effect": "Allow", "Principal": { "AWS": ["*"] }, "Action": actions, "Resource": [resource] });
+    let select_actions = |always: &[&'static str],
+                          reading: &[&'static str],
+                          writing: &[&'static str]|
+     -> Vec<&'static str> {
+        let reading = if permission.allows_read() {
+            reading
+        } else {
+            &[]
+        };
+        let writing = if permission.allows_write() {
+            writing
+        } else {
+            &[]
+        };
+        [always, reading, writing].concat()
+    };
+    if permission != Permission::Private {
+        if condition.is_null() {
+            let actions = select_actions(
+                &["s3:GetBucketLocation"],
+                &["s3:ListBucket"],
+                &["s3:ListBucketMultipartUploads"],
+            );
+            statements.push(allow(actions, &bucket));
+        } else if permission.allows_read() {
+            // Other servers refuse this condition for the other two.
+            let mut listing = allow(vec!["s3:ListBucket"], &bucket);
+            listing["Condition"] = condition.clone();
+            statements.push(listing);
+        }
+        let writing = [
+            "s3:PutObject",
+            "s3:DeleteObject",
+            "s3:AbortMultipartUpload",
+            "s3:ListMultipartUploadParts",
+        ];
+        statements.push(allow(
+            select_actions(&[], &["s3:GetObject"], &writing),
+            &objects,
+        ));
+    }
+    policy["Statement"] = statements.into();
+    policy
+}
+
+/// What anybody may do with these objects, by the statements about them alone.
+fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
+    let objects = objects_arn(target);
+    let statements = policy["Statement"].as_array().into_iter().flatten();
+    let applies = |statement: &&Value| {
+        is_public_allow(statement) && contains_value(&statement["Resource"], &objects)
+    };
+    let (mut reads, mut writes) = (false, false);
+    for statement in statements.filter(applies) {
+        let allows = |expected| {
+            contains_value(&statement["Action"], expected)
+                || contains_value(&statement["Action"], "s3:*")
+        };
+        reads |= allows("s3:GetObject");
+        writes |= allows("s3:PutObject");
+    }
+    match (reads, writes) {
+        (true, true) => Permission::Public,
+        (true, false) => Permission::Download,
+        (false, true) => Permission::Upload,
+        (false, false) => Permission::Private,
+    }
+}
+
+/// The beginnings of keys about which there are statements for anybody.
+fn public_prefixes(policy: &Value, bucket: &str) -> Vec<String> {
+    let statements = policy["Statement"].as_array().into_iter().flatten();
+    let resources = statements
+        .filter(|statement| is_public_allow(statement))
+        .flat_map(|statement| match &statement["Resource"] {
+            Value::Array(resources) => resources.clone(),
+            resource => vec![resource.clone()],
+        });
+    let arn_prefix = format!("arn:aws:s3:::{bucket}/");
+    let folder = |resource: Value| {
+        Some(
+            resource
+                .as_str()?
+                .strip_prefix(&arn_prefix)?
+                .strip_suffix('*')?
+                .to_owned(),
+        )
+    };
+    resources.filter_map(folder).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn remote(key: &str) -> RemotePath {
+        RemotePath {
+            alias: "a".to_owned(),
+            bucket: "b".to_owned(),
+            key: key.to_owned(),
+        }
+    }
+
+    #[test]
+    fn setting_permission_preserves_unrelated_statements() {
+        let other = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::b/secret/*" });
+        let mut policy = json!({ "Version": "2012-10-17", "Statement": [other] });
+        for expected in [Permission::Public, Permission::Upload, Permission::Download] {
+            policy = with_permission(policy, &remote(""), expected);
+            assert_eq!(granted_permission(&policy, &remote("")), expected);
+            assert_eq!(policy["Statement"].as_array().unwrap().len(), 3);
+        }
+        policy = with_permission(policy, &remote("in/"), Permission::Upload);
+        assert_eq!(
+            (
+                granted_permission(&policy, &remote("")),
+                granted_permission(&policy, &remote("in/"))
+            ),
+            (Permission::Download, Permission::Upload)
+        );
+        assert_eq!(public_prefixes(&policy, "b"), ["", "in/"]);
+        for prefix in ["", "in/"] {
+            policy = with_permission(policy, &remote(prefix), Permission::Private);
+            assert_eq!(
+                granted_permission(&policy, &remote(prefix)),
+                Permission::Private
+            );
+        }
+        assert_eq!(policy["Statement"], json!([other]));
+    }
+}

@@ -1,0 +1,185 @@
+//! `batch`: jobs that a deployment does by itself.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use http::Method;
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::admin::AdminRequest;
+use crate::error::Error;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const KEYROTATE_TEMPLATE: &str = "\
+keyrotate:
+  apiVersion: v1
+  bucket: BUCKET
+  prefix: ''
+  encryption:
+    type: sse-s3 # or sse-kms, with:
+    # key: NAME
+  flags:
+    filter: # all that is named must hold
+      # newerThan: 7d
+      # olderThan: 12h
+      # createdAfter: 2026-01-01
+      # createdBefore: 2026-12-24T18:00:00Z
+      # tags: [{key: project, value: 'apollo*'}]
+      # metadata: [{key: content-type, value: 'image/*'}]
+      # kmskey: OLD-NAME";
+
+/// What is done about jobs.
+#[derive(Subcommand)]
+pub(crate) enum BatchCommand {
+    /// Print a definition to begin with.
+    Generate {
+        /// The server.
+        alias: String,
+        /// The type of job.
+        #[arg(value_name = "TYPE", value_parser = ["keyrotate"])]
+        _kind: String,
+    },
+    /// Start a job.
+    Start {
+        /// The server.
+        alias: String,
+        /// Its definition, in YAML.
+        file: PathBuf,
+    },
+    /// List the latest jobs.
+    #[command(alias = "ls")]
+    List {
+        /// The server.
+        alias: String,
+        /// Only those of this type.
+        #[arg(long = "type", value_name = "TYPE")]
+        kind: Option<String>,
+    },
+    /// Follow a job to its end.
+    Status(JobArgs),
+    /// Print the definition of a job.
+    Describe(JobArgs),
+    /// End a job where it is.
+    Cancel(JobArgs),
+}
+
+/// Which job.
+#[derive(Args)]
+pub(crate) struct JobArgs {
+    /// The server.
+    alias: String,
+    /// The job.
+    id: String,
+}
+
+impl BatchCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let alias = match &self {
+            Self::Generate { alias, .. } | Self::Start { alias, .. } | Self::List { alias, .. } => {
+                alias
+            }
+            Self::Status(job) | Self::Describe(job) | Self::Cancel(job) => &job.alias,
+        };
+        let (client, output) = (
+            session.client(&session.parse_remote(alias)?.alias)?,
+            session.output,
+        );
+        let request = |method, path| AdminRequest::new(&client, method, path);
+        let line = |job: &Value| {
+            ["id", "type", "user", "started"]
+                .map(|name| job[name].as_str().unwrap_or_default())
+                .join("  ")
+        };
+        match self {
+            Self::Generate { .. } => output.print_line(KEYROTATE_TEMPLATE),
+            Self::Start { file, .. } => {
+                let definition = std::fs::read(&file).map_err(Error::file(&file))?;
+                let job: Value = request(Method::POST, "start-job")
+                    .raw_body(definition)
+                    .read_json()
+                    .await?;
+                output.print(json!({ "result": job }), line(&job))
+            }
+            Self::List { kind, .. } => {
+                let list =
+                    request(Method::GET, "list-jobs").query("jobType", &kind.unwrap_or_default());
+                let response: Value = list.read_json().await?;
+                let lines: Vec<String> = response["jobs"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .map(line)
+                    .collect();
+                output.print(response, lines.join("\n"))
+            }
+            Self::Status(JobArgs { id, .. }) => wait_for_job(session, &client, &id).await,
+            Self::Describe(JobArgs { id, .. }) => {
+                let text = request(Method::GET, "describe-job")
+                    .query("jobId", &id)
+                    .read_bytes()
+                    .await?;
+                output.print_line(String::from_utf8_lossy(&text).trim_end())
+            }
+            Self::Cancel(JobArgs { id, .. }) => {
+                request(Method::DELETE, "cancel-job")
+                    .query("id", &id)
+                    .send()
+                    .await?;
+                output.print(json!({ "job-id": id }), format!("Cancelled `{id}`."))
+            }
+        }
+    }
+}
+
+/// Waits for the end of a job, and fails if it did not do everything.
+pub(crate) async fn wait_for_job(
+    session: &Session,
+    client: &S3Client,
+    id: &str,
+) -> Result<(), Error> {
+    let bar = match session.output.shows_progress() {
+        true => ProgressBar::new_spinner(),
+        false => ProgressBar::hidden(),
+    };
+    let (metric, mut report) = loop {
+        let request = AdminRequest::new(client, Method::GET, "status-job").query("jobId", id);
+        let response: Value = request.read_json().await?;
+        let metric = response
+            .get("LastMetric")
+            .ok_or_else(|| Error::InvalidResponse(id.to_owned()))?;
+        let [rewrapped, failed] =
+            ["objects", "objectsFailed"].map(|name| &metric["rotation"][name]);
+        let line = format!("{id}: {rewrapped} re-wrapped, {failed} failed");
+        if metric["complete"] == true || metric["failed"] == true {
+            break (metric.clone(), line);
+        }
+        match metric["rotation"]["lastError"].as_str() {
+            Some(reason) => bar.set_message(format!("{line}; {reason}")),
+            None => bar.set_message(line),
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    bar.finish_and_clear();
+    for (key, count) in metric["rotation"]["keysInUse"]
+        .as_object()
+        .into_iter()
+        .flatten()
+    {
+        report += &format!("\n  {key} is needed by {count}");
+    }
+    session.output.print(json!({ "metric": metric }), report)?;
+    if metric["complete"] == true {
+        return Ok(());
+    }
+    let reason = metric["rotation"]["lastError"]
+        .as_str()
+        .unwrap_or("it was cancelled");
+    Err(Error::Usage(format!(
+        "keep the old keys, `{id}` did not do everything: {reason}"
+    )))
+}

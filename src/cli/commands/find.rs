@@ -1,0 +1,506 @@
+//! `find`, `du` and `tree`: what is in a folder, by name, by size, by structure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command as Process;
+
+use clap::Args;
+use regex_lite::Regex;
+use serde_json::json;
+use tokio::time::sleep;
+use types::Timestamp;
+
+use crate::chunk_stream::RemoteObject;
+use crate::commands::ls::LsArgs;
+use crate::commands::{AgeFilter, RewindArgs, VersionArgs, WATCH_INTERVAL, share};
+use crate::compare::glob_matches;
+use crate::error::Error;
+use crate::list::{Depth, EntryKind, ListEntry, ListMode};
+use crate::location::{Location, base_name};
+use crate::output::{format_size, format_time};
+use crate::s3_client::now;
+use crate::session::Session;
+use crate::tags;
+
+/// Finds objects and files.
+#[derive(Args)]
+pub(crate) struct FindArgs {
+    /// Called like this: `*.jpg`.
+    #[arg(long, value_name = "PATTERN")]
+    name: Option<String>,
+    /// With a path like this: `*/2026/*`.
+    #[arg(long, value_name = "PATTERN")]
+    path: Option<String>,
+    /// Not called like this.
+    #[arg(long, value_name = "PATTERN")]
+    ignore: Option<String>,
+    /// With a path that this regular expression fits.
+    #[arg(long)]
+    regex: Option<Regex>,
+    /// With such a tag. It takes a request for each object.
+    #[arg(long, value_name = "NAME=REGEX", value_parser = parse_name_regex)]
+    tags: Vec<(String, Regex)>,
+    /// With such a header or metadata. Likewise.
+    #[arg(long, value_name = "NAME=REGEX", value_parser = parse_name_regex)]
+    metadata: Vec<(String, Regex)>,
+    /// Among all versions.
+    #[arg(long)]
+    versions: bool,
+    /// Larger than this, such as 5MiB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    larger: Option<u64>,
+    /// Smaller than this.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    smaller: Option<u64>,
+    /// No deeper than this many folders.
+    #[arg(long, value_name = "FOLDERS")]
+    maxdepth: Option<usize>,
+    #[command(flatten)]
+    age: AgeFilter,
+    /// Print this for each: {} is its path, and {base}, {dir}, {size}, {time}, {version} and {url} are what they say.
+    #[arg(long, value_name = "TEXT")]
+    print: Option<String>,
+    /// Run this for each, with the same words.
+    #[arg(long, value_name = "COMMAND")]
+    exec: Option<String>,
+    /// Look again and again, for what is new.
+    #[arg(long)]
+    watch: bool,
+    /// ALIAS/BUCKET/FOLDER, or a directory.
+    #[arg(value_name = "PATH")]
+    folder: String,
+}
+
+/// What a look has met: paths, each with its time and entity tag.
+type SeenEntries = BTreeSet<(String, Timestamp, String)>;
+
+impl FindArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (mut seen, failed) = self.scan(session, &SeenEntries::new()).await?;
+        if self.watch {
+            loop {
+                sleep(WATCH_INTERVAL).await;
+                (seen, _) = self.scan(session, &seen).await?;
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+
+    /// Tells what fits and was not met before. Says what it met, if it is to look again, and how many commands failed.
+    async fn scan(
+        &self,
+        session: &Session,
+        previous: &SeenEntries,
+    ) -> Result<(SeenEntries, usize), Error> {
+        let (folder, now) = (session.parse_location(&self.folder), now());
+        let (mut seen, mut failed) = (SeenEntries::new(), 0);
+        for root in search_roots(session, &folder).await? {
+            let mode = if self.versions {
+                ListMode::Versions
+            } else {
+                ListMode::Objects
+            };
+            let mut list = session.list_with_mode(&root, mode, Depth::Recursive)?;
+            while let Some(entry) = list.next().await? {
+                if !self.matches_entry(&entry) || !self.age.matches(entry.modified, now) {
+                    continue;
+                }
+                let location = root.join(&entry.name)?;
+                let fingerprint = (location.to_string(), entry.modified, entry.etag.clone());
+                if !previous.contains(&fingerprint)
+                    && self.matches_metadata(session, &location, &entry).await?
+                {
+                    failed += usize::from(!self.handle_match(session, &location, &entry).await?);
+                }
+                seen.extend(self.watch.then_some(fingerprint));
+            }
+        }
+        Ok((seen, failed))
+    }
+
+    /// Prints it, or runs the command. Whether that succeeded.
+    async fn handle_match(
+        &self,
+        session: &Session,
+        location: &Location,
+        entry: &ListEntry,
+    ) -> Result<bool, Error> {
+        let text = self.exec.as_ref().or(self.print.as_ref());
+        let url = match location {
+            Location::Remote(location) if text.is_some_and(|text| text.contains("url")) => {
+                share::presign_download(session, location, version_id(entry), share::MAX_LIFETIME)
+                    .await?
+            }
+            _ => String::new(),
+        };
+        let location = location.to_string();
+        let expand = |text: &str| expand_template(text, (&location, &url), entry);
+        let line = match (&self.exec, &self.print, version_id(entry)) {
+            (Some(command), ..) => return execute(command, expand),
+            (None, Some(text), _) => expand(text),
+            (None, None, Some(version)) => format!("{location} ({version})"),
+            (None, None, None) => location.clone(),
+        };
+        let record = json!({
+            "type": "file", "key": location, "size": entry.size, "lastModified": s3_types::iso8601(entry.modified), "etag": entry.etag,
+            "versionId": version_id(entry),
+        });
+        session.output.print(record, line).map(|()| true)
+    }
+
+    /// Whether it has the tags and metadata that are asked for.
+    async fn matches_metadata(
+        &self,
+        session: &Session,
+        location: &Location,
+        entry: &ListEntry,
+    ) -> Result<bool, Error> {
+        let (Location::Remote(location), false) = (location, entry.is_delete_marker()) else {
+            return Ok(self.tags.is_empty() && self.metadata.is_empty());
+        };
+        let client = session.client(&location.alias)?;
+        if !self.tags.is_empty() {
+            let tags = tags::read(&client, location, version_id(entry)).await?;
+            let has_tag = |(tag_name, regex): &(String, Regex)| {
+                let tag = tags.pairs().iter().find(|(name, _)| name == tag_name);
+                value_matches(regex, tag.map(|(_, value)| value.as_str()))
+            };
+            if !self.tags.iter().all(has_tag) {
+                return Ok(false);
+            }
+        }
+        if self.metadata.is_empty() {
+            return Ok(true);
+        }
+        let object = RemoteObject::stat(
+            client,
+            location.clone(),
+            version_id(entry).map(str::to_owned),
+        )
+        .await?;
+        let header =
+            |name: &str| str::from_utf8(object.head.as_ref()?.headers.get(name)?.as_bytes()).ok();
+        let value = |name: &str| header(&format!("x-amz-meta-{name}")).or_else(|| header(name));
+        Ok(self
+            .metadata
+            .iter()
+            .all(|(name, regex)| value_matches(regex, value(name))))
+    }
+
+    fn matches_entry(&self, entry: &ListEntry) -> bool {
+        let glob = |pattern: &Option<String>, text| {
+            pattern
+                .as_deref()
+                .is_none_or(|pattern| glob_matches(pattern, text))
+        };
+        let name = base_name(&entry.name);
+        glob(&self.name, name)
+            && self
+                .regex
+                .as_ref()
+                .is_none_or(|regex| regex.is_match(&entry.name))
+            && glob(&self.path, &entry.name)
+            && self.ignore.as_deref().is_none_or(|pattern| {
+                !glob_matches(pattern, name) && !glob_matches(pattern, &entry.name)
+            })
+            && self.larger.is_none_or(|min| entry.size > min)
+            && self.smaller.is_none_or(|max| entry.size < max)
+            && self
+                .maxdepth
+                .is_none_or(|max| entry.name.matches('/').count() < max)
+    }
+}
+
+/// Reads `NAME=REGEX`.
+fn parse_name_regex(text: &str) -> Result<(String, Regex), String> {
+    let (name, text) = text.split_once('=').ok_or("it must be like NAME=REGEX")?;
+    Ok((
+        name.to_owned(),
+        Regex::new(text).map_err(|error| error.to_string())?,
+    ))
+}
+
+/// Whether a value is as wanted. An empty expression asks that there is none.
+fn value_matches(regex: &Regex, value: Option<&str>) -> bool {
+    match regex.as_str() {
+        "" => value.is_none_or(str::is_empty),
+        _ => value.is_some_and(|value| regex.is_match(value)),
+    }
+}
+
+fn version_id(entry: &ListEntry) -> Option<&str> {
+    entry.version.as_ref().map(|version| version.id.as_str())
+}
+
+/// The folder itself, or all buckets of a server.
+async fn search_roots(session: &Session, folder: &Location) -> Result<Vec<Location>, Error> {
+    match folder {
+        Location::Remote(remote) if remote.bucket.is_empty() => {
+            let client = session.client(&remote.alias)?;
+            let buckets = crate::buckets::list(&client).await?;
+            buckets.iter().map(|(name, _)| folder.join(name)).collect()
+        }
+        _ => Ok(vec![folder.clone()]),
+    }
+}
+
+/// Puts what was found into a text, once: a name may have braces, too. `{"base"}` and the like are put in quotes.
+fn expand_template(text: &str, (path, url): (&str, &str), entry: &ListEntry) -> String {
+    let base = base_name(path);
+    let value = |name: &str| {
+        Some(match name {
+            "" => path.to_owned(),
+            "base" => base.to_owned(),
+            "dir" => path
+                .strip_suffix(base)
+                .unwrap_or(path)
+                .trim_end_matches('/')
+                .to_owned(),
+            "size" => format_size(entry.size),
+            "time" => format_time(entry.modified),
+            "url" => url.to_owned(),
+            "version" => version_id(entry).unwrap_or_default().to_owned(),
+            _ => return None,
+        })
+    };
+    let expand = |segment: &str| {
+        let (name, rest) = segment.split_once('}')?;
+        let value = match name
+            .strip_prefix('"')
+            .and_then(|name| name.strip_suffix('"'))
+        {
+            Some(name) => json!(value(name)?).to_string(),
+            None => value(name)?,
+        };
+        Some(value + rest)
+    };
+    let mut segments = text.split('{');
+    let first = segments.next().unwrap_or_default().to_owned();
+    segments.fold(first, |output, segment| {
+        output + &expand(segment).unwrap_or_else(|| format!("{{{segment}"))
+    })
+}
+
+/// Runs a command. Its words are told apart before names are put in: no name can become two, or a command.
+fn execute(command: &str, expand: impl Fn(&str) -> String) -> Result<bool, Error> {
+    let invalid = || Error::Usage(format!("`{command}` is no command: a quote is missing"));
+    let words = shlex::split(command).ok_or_else(invalid)?;
+    let mut words = words.iter().map(|word| expand(word));
+    let program = words.next().ok_or_else(invalid)?;
+    let status = Process::new(&program).args(words).status();
+    Ok(status.map_err(Error::file(program.as_ref()))?.success())
+}
+
+/// Reads `5MiB`, `1.5G` or `5`. Units without an `i` are those of ten.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    let invalid = || "it must be like 500, 64k or 5MiB".to_owned();
+    let digits = text
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
+        .unwrap_or(text.len());
+    let (count, unit) = text.split_at(digits);
+    let unit = unit.to_ascii_lowercase();
+    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    let (base, power) = match (unit.strip_suffix('i'), unit) {
+        (Some(unit), _) if !unit.is_empty() => (1024_u64, unit),
+        (_, unit) => (1000, unit),
+    };
+    let power = ["", "k", "m", "g", "t", "p"]
+        .iter()
+        .position(|name| *name == power)
+        .ok_or_else(invalid)?;
+    let power = base.checked_pow(u32::try_from(power).map_err(|_| invalid())?);
+    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
+    let exact = || {
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        u64::try_from(digits.checked_mul(power?.into())? / scale).ok()
+    };
+    exact().ok_or_else(invalid)
+}
+
+/// Says how much there is.
+#[derive(Args)]
+pub(crate) struct DuArgs {
+    /// Also of each folder, so many levels down; the first is the path itself.
+    #[arg(short, long, default_value_t = 0)]
+    depth: usize,
+    /// Also of each folder.
+    #[arg(short, long)]
+    recursive: bool,
+    #[command(flatten)]
+    history: VersionArgs,
+    /// ALIAS, ALIAS/BUCKET/FOLDER, or directories.
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<String>,
+}
+
+impl DuArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let depth = if self.recursive {
+            usize::MAX
+        } else {
+            self.depth.saturating_sub(1)
+        };
+        for path in &self.paths {
+            let folder = session.parse_location(path);
+            for root in search_roots(session, &folder).await? {
+                // By folder: how many bytes, and how many objects.
+                let mut totals: BTreeMap<String, (u64, u64)> =
+                    BTreeMap::from([(String::new(), (0, 0))]);
+                let mut list =
+                    session.list_with_mode(&root, self.history.list_mode(), Depth::Recursive)?;
+                while let Some(entry) = list.next().await? {
+                    let folders = entry
+                        .name
+                        .match_indices('/')
+                        .map(|(end, _)| &entry.name[..end]);
+                    for folder in std::iter::once("").chain(folders.take(depth)) {
+                        let sum = totals.entry(folder.to_owned()).or_default();
+                        *sum = (
+                            sum.0 + entry.size,
+                            sum.1 + u64::from(!entry.is_delete_marker()),
+                        );
+                    }
+                }
+                self.print_totals(session, &root, &totals)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What is in a folder comes before it.
+    fn print_totals(
+        &self,
+        session: &Session,
+        root: &Location,
+        totals: &BTreeMap<String, (u64, u64)>,
+    ) -> Result<(), Error> {
+        let root = match root {
+            Location::Remote(remote) => {
+                [remote.bucket.as_str(), remote.key.trim_end_matches('/')].join("/")
+            }
+            Location::Local(path) => path.display().to_string(),
+        };
+        for (folder, (sum, count)) in totals.iter().rev() {
+            let name = format!("{}/{folder}", root.trim_end_matches('/'));
+            let name = name.trim_end_matches('/');
+            let record = json!({ "prefix": name, "size": sum, "objects": count, "isVersions": self.history.versions });
+            let unit = if self.history.versions {
+                "versions"
+            } else {
+                "objects"
+            };
+            session.output.print(
+                record,
+                format!("{}\t{count} {unit}\t{name}", format_size(*sum)),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Draws folders.
+#[derive(Args)]
+pub(crate) struct TreeArgs {
+    /// Also what is in them.
+    #[arg(short, long)]
+    files: bool,
+    /// No deeper than this.
+    #[arg(short, long, value_name = "FOLDERS", default_value_t = usize::MAX, hide_default_value = true)]
+    depth: usize,
+    #[command(flatten)]
+    when: RewindArgs,
+    /// ALIAS/BUCKET/FOLDER, or a directory.
+    #[arg(value_name = "PATH")]
+    folder: String,
+}
+
+impl TreeArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        if session.output.json {
+            return LsArgs::for_tree(self.folder, self.when).run(session).await;
+        }
+        let root = session.parse_location(&self.folder);
+        let line = session.output.bold(&root);
+        // What is left to draw, the next one last: with its line, and how what is in it is indented.
+        let mut stack = vec![(root, line, String::new(), 0, EntryKind::Folder)];
+        while let Some((location, line, indent, depth, kind)) = stack.pop() {
+            session.output.print_line(line)?;
+            if kind == EntryKind::File || depth == self.depth {
+                continue;
+            }
+            let mut entries = Vec::new();
+            let mut list =
+                session.list_with_mode(&location, self.when.list_mode(), Depth::Shallow)?;
+            while let Some(entry) = list.next().await? {
+                if entry.kind == EntryKind::Folder || self.files {
+                    entries.push(entry);
+                }
+            }
+            for (from_end, entry) in entries.into_iter().rev().enumerate() {
+                let (branch, child_indent) = if from_end == 0 {
+                    ("└─", "   ")
+                } else {
+                    ("├─", "│  ")
+                };
+                let line = format!("{indent}{branch} {}", base_name(&entry.name));
+                stack.push((
+                    location.join(&entry.name)?,
+                    line,
+                    format!("{indent}{child_indent}"),
+                    depth + 1,
+                    entry.kind,
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_decimal_and_binary_sizes() {
+        for bad in ["", "k", "5x", "5ii", "-1", "99999999p", ".", "1.2.3k"] {
+            assert!(parse_size(bad).is_err(), "{bad}");
+        }
+        for (text, size) in [
+            ("5", 5),
+            ("5B", 5),
+            ("2k", 2000),
+            ("2KiB", 2048),
+            ("1mi", 1 << 20),
+            ("1.5GiB", 3 << 29),
+            ("3GB", 3_000_000_000),
+        ] {
+            assert_eq!(parse_size(text), Ok(size), "{text}");
+        }
+    }
+
+    #[test]
+    fn substituted_name_stays_one_argument() {
+        let entry = ListEntry::default();
+        let for_path = |for_path: &'static str| {
+            let entry = &entry;
+            move |text: &str| expand_template(text, (for_path, "link"), entry)
+        };
+        for (text, path, expected) in [
+            (
+                "{base} in {dir}: {}",
+                "a/b/c; rm",
+                "c; rm in a/b: a/b/c; rm",
+            ),
+            ("{base} {url} {x} {", "a/{}{size}", "{}{size} link {x} {"),
+            (r#"{""} {"base"}"#, "a/b c", r#""a/b c" "b c""#),
+        ] {
+            assert_eq!(for_path(path)(text), expected);
+        }
+        assert!(!execute("test -e '{}'", for_path("/no; true")).unwrap());
+        assert!(execute("test '{}' = 'a b'", for_path("a b")).unwrap());
+        assert!(execute("'", for_path("a")).is_err());
+    }
+}

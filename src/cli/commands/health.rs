@@ -1,0 +1,264 @@
+//! `ready` and `ping`: whether a server is there.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures_util::future::join_all;
+use http::Method;
+use serde_json::{Map, Value, json};
+use tokio::time::sleep;
+
+use crate::admin::{AdminRequest, array_items, str_field};
+use crate::config::Alias;
+use crate::error::Error;
+use crate::request::ApiRequest;
+use crate::s3_client::S3Client;
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until a server is ready.
+#[derive(Args)]
+pub(crate) struct ReadyArgs {
+    /// The server.
+    alias: String,
+    /// Until it takes reads is enough.
+    #[arg(long)]
+    cluster_read: bool,
+    /// Until its node could be stopped and the others would go on.
+    #[arg(long)]
+    maintenance: bool,
+}
+
+impl ReadyArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let alias = session.parse_remote(&self.alias)?.alias;
+        let client = anonymous_client(session, &alias, &session.client(&alias)?.url())?;
+        let path = match self.cluster_read {
+            true => "minio/health/cluster/read",
+            false => "minio/health/cluster",
+        };
+        let mut request = ApiRequest::service(Method::GET, path);
+        if self.maintenance {
+            request = request.query("maintenance", "true");
+        }
+        loop {
+            let (record, line) = match client.send_once(&request).await {
+                Ok(response) => {
+                    let number = |name| response.header(name).parse().unwrap_or(0_u32);
+                    let record = json!({
+                        "alias": alias, "healthy": true, "maintenanceMode": self.maintenance, "error": null,
+                        "writeQuorum": number("x-minio-write-quorum"), "healingDrives": number("x-minio-healing-drives"),
+                    });
+                    return session
+                        .output
+                        .print(record, format!("The cluster '{alias}' is ready"));
+                }
+                Err(Error::Api(api_error)) if api_error.status == 404 => {
+                    return Err(Error::Api(api_error));
+                }
+                Err(Error::Api(_)) => (
+                    json!({ "alias": alias, "healthy": false }),
+                    format!("The cluster '{alias}' is not ready"),
+                ),
+                Err(error) => (
+                    json!({ "alias": alias, "healthy": false, "error": error.to_string() }),
+                    format!("The cluster is unreachable: {error}"),
+                ),
+            };
+            session.output.print(record, line)?;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Says how long a server takes to answer.
+#[derive(Args)]
+pub(crate) struct PingArgs {
+    /// The server.
+    alias: String,
+    /// How often; without it, until it is stopped.
+    #[arg(short, long, value_name = "TIMES")]
+    count: Option<u32>,
+    /// Stop after so many failures.
+    #[arg(short, long, value_name = "TIMES")]
+    error_count: Option<u32>,
+    /// Stop, and succeed, as soon as it answers; with --distributed, as soon as all do.
+    #[arg(short = 'x', long)]
+    exit: bool,
+    /// Ask each node by its own address. It takes the right to `admin info`.
+    #[arg(short = 'a', long)]
+    distributed: bool,
+    /// Ask only the node that `admin info` calls so.
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Option<String>,
+    /// How many seconds to wait in between.
+    #[arg(short, long, value_name = "SECONDS", default_value_t = 1)]
+    interval: u64,
+}
+
+impl PingArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let clients = self.targets(session).await?;
+        let mut nodes: Vec<PingTarget> = clients.into_iter().map(PingTarget::new).collect();
+        for number in 1..=u32::MAX {
+            join_all(nodes.iter_mut().map(PingTarget::ping)).await;
+            let (records, lines): (Vec<Value>, Vec<String>) =
+                nodes.iter().map(PingTarget::last_result).unzip();
+            let record = json!({ "counter": format!("{number:3}"), "servers": records });
+            session.output.print(record, lines.join("\n"))?;
+            let limit_reached = |limit| nodes.iter().any(|node| node.failed >= limit);
+            if self.exit_condition_met(&nodes)
+                || self.error_count.is_some_and(limit_reached)
+                || self.count == Some(number)
+            {
+                break;
+            }
+            sleep(Duration::from_secs(self.interval)).await;
+        }
+        if session.output.json {
+            let totals: Map<String, Value> = nodes.iter().map(PingTarget::summary).collect();
+            session.output.print(json!({ "serverMap": totals }), "")?;
+        }
+        let failed: usize = nodes.iter().map(|node| node.failed as usize).sum();
+        match failed == 0 || self.exit_condition_met(&nodes) {
+            true => Ok(()),
+            false => Err(Error::PartialFailure(failed)),
+        }
+    }
+
+    /// Whether the answers have come that somebody waits for, to whom earlier failures are no news.
+    fn exit_condition_met(&self, nodes: &[PingTarget]) -> bool {
+        self.exit && nodes.iter().all(|node| node.last_error.is_none())
+    }
+
+    /// Who is asked.
+    async fn targets(&self, session: &Session) -> Result<Vec<Arc<S3Client>>, Error> {
+        let name = session.parse_remote(&self.alias)?.alias;
+        let client = session.client(&name)?;
+        if !self.distributed && self.node.is_none() {
+            return Ok(vec![anonymous_client(session, &name, &client.url())?]);
+        }
+        let info: Value = AdminRequest::new(&client, Method::GET, "info")
+            .read_json()
+            .await?;
+        let is_selected = |node: &&Value| {
+            self.node
+                .as_ref()
+                .is_none_or(|name| node["endpoint"] == name.as_str())
+        };
+        let selected: Vec<&Value> = array_items(&info["servers"]).filter(is_selected).collect();
+        if let (Some(node), true) = (&self.node, selected.is_empty()) {
+            return Err(Error::Usage(format!(
+                "`{node}` is no node: `admin info {name}` shows those that there are"
+            )));
+        }
+        // A node that is alone knows where it listens, which need not be where it is reached.
+        if array_items(&info["servers"]).count() <= 1 {
+            return Ok(vec![anonymous_client(session, &name, &client.url())?]);
+        }
+        let scheme = if client.is_secure() { "https" } else { "http" };
+        let node = |node| {
+            let url = format!("{scheme}://{}", str_field(node, "endpoint"));
+            anonymous_client(session, &name, &url)
+        };
+        selected.into_iter().map(node).collect()
+    }
+}
+
+/// A server as anybody sees it: older releases of MinIO refuse a probe that is signed.
+fn anonymous_client(session: &Session, name: &str, url: &str) -> Result<Arc<S3Client>, Error> {
+    session
+        .new_client(name, &Alias::new(url, "", ""))
+        .map(Arc::new)
+}
+
+/// A node, and how it has answered so far.
+struct PingTarget {
+    client: Arc<S3Client>,
+    sent: u32,
+    failed: u32,
+    min: Duration,
+    max: Duration,
+    sum: Duration,
+    /// Of the last time.
+    last_latency: Duration,
+    /// Likewise.
+    last_error: Option<String>,
+}
+
+impl PingTarget {
+    fn new(client: Arc<S3Client>) -> Self {
+        Self {
+            client,
+            sent: 0,
+            failed: 0,
+            min: Duration::MAX,
+            max: Duration::ZERO,
+            sum: Duration::ZERO,
+            last_latency: Duration::ZERO,
+            last_error: None,
+        }
+    }
+
+    async fn ping(&mut self) {
+        let request = ApiRequest::service(Method::GET, "minio/health/live");
+        let started = Instant::now();
+        let response = self.client.send_once(&request).await;
+        self.last_latency = started.elapsed();
+        self.sent += 1;
+        self.failed += u32::from(response.is_err());
+        self.min = self.min.min(self.last_latency);
+        self.max = self.max.max(self.last_latency);
+        self.sum += self.last_latency;
+        self.last_error = response.err().map(|error| error.to_string());
+    }
+
+    /// The last answer, for programs and for people.
+    fn last_result(&self) -> (Value, String) {
+        let status = if self.last_error.is_none() {
+            "ok "
+        } else {
+            "failed "
+        };
+        let error = self.last_error.as_deref().unwrap_or_default();
+        let record = json!({ "endpoint": self.endpoint(), "status": status, "error": error, "time": format_millis(self.last_latency) });
+        let line = format!(
+            "{:3}: {}   min={}   max={}   average={}   errors={}   roundtrip={}",
+            self.sent,
+            self.client.url(),
+            format_millis(self.min),
+            format_millis(self.max),
+            format_millis(self.average()),
+            self.failed,
+            format_millis(self.last_latency),
+        );
+        (record, line)
+    }
+
+    /// All answers, for programs, behind its host.
+    fn summary(&self) -> (String, Value) {
+        let endpoint = self.endpoint();
+        let record = json!({
+            "endpoint": endpoint, "min": self.min.as_nanos(), "max": self.max.as_nanos(), "sum": self.sum.as_nanos(),
+            "avg": self.average().as_nanos(), "errorCount": self.failed, "err": self.last_error.as_deref().unwrap_or_default(),
+            "counter": self.sent,
+        });
+        (str_field(&endpoint, "Host").to_owned(), record)
+    }
+
+    fn average(&self) -> Duration {
+        self.sum.checked_div(self.sent).unwrap_or_default()
+    }
+
+    fn endpoint(&self) -> Value {
+        let url = self.client.url();
+        let (scheme, host) = url.split_once("://").unwrap_or_default();
+        json!({ "Scheme": scheme, "Host": host })
+    }
+}
+
+fn format_millis(duration: Duration) -> String {
+    format!("{:.2}ms", duration.as_secs_f64() * 1000.0)
+}

@@ -1,0 +1,162 @@
+//! What servers know of those who say who somebody is.
+
+use clap::{Args, Subcommand};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::admin::AdminRequest;
+use crate::commands::admin::config::quote_settings;
+use crate::error::Error;
+use crate::session::Session;
+
+/// What is done about providers.
+#[derive(Subcommand)]
+pub(crate) enum ProviderCommand {
+    /// Let the users of a provider in.
+    Add(ProviderSettingsArgs),
+    /// Change what is known of a provider.
+    Update(ProviderSettingsArgs),
+    /// Forget a provider.
+    #[command(visible_alias = "rm")]
+    Remove(ProviderArgs),
+    /// List all providers.
+    #[command(visible_alias = "ls")]
+    List {
+        /// The server.
+        alias: String,
+    },
+    /// Say what is known of a provider.
+    Info(ProviderArgs),
+    /// Let the users of a provider in again.
+    Enable(ProviderArgs),
+    /// Let no more users of a provider in.
+    Disable(ProviderArgs),
+}
+
+/// One provider.
+#[derive(Args)]
+pub(crate) struct ProviderArgs {
+    /// The server.
+    alias: String,
+    /// The provider; the one without a name if it is left out.
+    #[arg(default_value = "_")]
+    name: String,
+}
+
+/// What is to be known of a provider.
+#[derive(Args)]
+pub(crate) struct ProviderSettingsArgs {
+    /// The server.
+    alias: String,
+    /// The name of the provider if it has one, and then settings such as client_id=sarsen.
+    #[arg(value_name = "NAME|KEY=VALUE", required = true)]
+    settings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct ProviderSummary {
+    name: String,
+    enabled: bool,
+    /// What its users ask for who want its role.
+    #[serde(default, rename = "roleARN")]
+    role: String,
+}
+
+impl ProviderSettingsArgs {
+    /// The provider, and its settings as they are sent.
+    fn split(self) -> Result<(ProviderArgs, String), Error> {
+        let Self {
+            alias,
+            mut settings,
+        } = self;
+        let is_named = settings.first().is_some_and(|first| !first.contains('='));
+        let name = match is_named {
+            true => settings.remove(0),
+            false => "_".to_owned(),
+        };
+        if settings.is_empty() {
+            let reason = "nothing is said of it: add settings such as client_id=sarsen";
+            return Err(Error::Usage(format!("`{name}`: {reason}")));
+        }
+        Ok((
+            ProviderArgs { alias, name },
+            quote_settings(&settings)?.join(" "),
+        ))
+    }
+}
+
+impl ProviderCommand {
+    /// `kind` is `openid` or `ldap`.
+    pub(crate) async fn run(self, session: &Session, kind: &str) -> Result<(), Error> {
+        let (provider, method, text, action) = match self {
+            Self::List { alias } => return list(session, &alias, kind).await,
+            Self::Info(provider) => return provider.info(session, kind).await,
+            Self::Remove(provider) => (provider, Method::DELETE, None, "Removed"),
+            Self::Enable(provider) => {
+                let text = "enable=on".to_owned();
+                (provider, Method::POST, Some(text), "Enabled")
+            }
+            Self::Disable(provider) => {
+                let text = "enable=off".to_owned();
+                (provider, Method::POST, Some(text), "Disabled")
+            }
+            Self::Add(settings) => {
+                let (provider, text) = settings.split()?;
+                (provider, Method::PUT, Some(text), "Added")
+            }
+            Self::Update(settings) => {
+                let (provider, text) = settings.split()?;
+                (provider, Method::POST, Some(text), "Updated")
+            }
+        };
+        let client = session.client(&session.parse_remote(&provider.alias)?.alias)?;
+        let request = AdminRequest::new(&client, method, &provider.path(kind));
+        let request = match text {
+            Some(text) => request.encrypted_text(&text)?,
+            None => request,
+        };
+        request.send().await?;
+        let record = json!({ "type": kind, "name": provider.name });
+        let line = format!("{action} {kind} provider `{}` successfully.", provider.name);
+        session.output.print(record, line)
+    }
+}
+
+async fn list(session: &Session, alias: &str, kind: &str) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let list = AdminRequest::new(&client, Method::GET, &format!("idp-config/{kind}"));
+    let providers: Vec<Value> = list.read_encrypted_json().await?;
+    let mut lines = Vec::new();
+    for provider in &providers {
+        let invalid = |_| Error::InvalidResponse("idp-config".to_owned());
+        let summary: ProviderSummary = serde_json::from_value(provider.clone()).map_err(invalid)?;
+        let status = if summary.enabled { "on" } else { "off" };
+        let line = format!("{status:<4} {:<20} {}", summary.name, summary.role);
+        lines.push(line.trim_end().to_owned());
+    }
+    session.output.print(providers.into(), lines.join("\n"))
+}
+
+impl ProviderArgs {
+    fn path(&self, kind: &str) -> String {
+        format!("idp-config/{kind}/{}", self.name)
+    }
+
+    async fn info(&self, session: &Session, kind: &str) -> Result<(), Error> {
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        let config = AdminRequest::new(&client, Method::GET, &self.path(kind));
+        let config: Value = config.read_encrypted_json().await?;
+        let settings = config["info"].as_array().into_iter().flatten();
+        let line = |setting: &Value| {
+            let field = |name: &str| setting[name].as_str().unwrap_or_default();
+            let origin = match setting["isEnv"] == true {
+                true => " (a variable)",
+                false => "",
+            };
+            format!("{:<14} {}{origin}", field("key"), field("value"))
+        };
+        let lines: Vec<String> = settings.map(line).collect();
+        session.output.print(config.clone(), lines.join("\n"))
+    }
+}

@@ -1,0 +1,267 @@
+//! `ls`: what there is.
+
+use clap::Args;
+use serde_json::json;
+use types::Timestamp;
+
+use crate::buckets;
+use crate::commands::{RewindArgs, VersionArgs};
+use crate::error::Error;
+use crate::list::{BucketLister, Depth, EntryKind, ListEntry, ListMode, Listing};
+use crate::location::{Location, base_name};
+use crate::output::{format_size, format_time};
+use crate::session::{Resource, Session};
+
+/// Lists buckets, objects, or files.
+#[derive(Args, Default)]
+pub(crate) struct LsArgs {
+    /// Also what is in folders.
+    #[arg(short, long)]
+    recursive: bool,
+    #[command(flatten)]
+    history: VersionArgs,
+    /// Uploads that nobody has ended.
+    #[arg(short = 'I', long, conflicts_with_all = ["versions", "rewind"])]
+    incomplete: bool,
+    /// Only objects of this storage class.
+    #[arg(long, alias = "sc", value_name = "CLASS")]
+    storage_class: Option<String>,
+    /// Say last how much it is.
+    #[arg(long)]
+    summarize: bool,
+    /// ALIAS, ALIAS/BUCKET/FOLDER, how keys begin, or a directory.
+    #[arg(value_name = "PATH", default_value = ".")]
+    paths: Vec<String>,
+}
+
+/// How much was listed.
+#[derive(Default)]
+struct Total {
+    count: u64,
+    size: u64,
+}
+
+impl LsArgs {
+    /// All that is below a path.
+    pub(crate) fn for_tree(path: String, when: RewindArgs) -> Self {
+        Self {
+            recursive: true,
+            history: VersionArgs {
+                versions: false,
+                when,
+            },
+            paths: vec![path],
+            ..Self::default()
+        }
+    }
+
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let mut total = Total::default();
+        for path in &self.paths {
+            self.list_path(session, &session.parse_location(path), &mut total)
+                .await?;
+        }
+        if !self.summarize {
+            return Ok(());
+        }
+        let Total { count, size: bytes } = total;
+        let record = json!({ "totalObjects": count, "totalSize": bytes });
+        session.output.print(
+            record,
+            format!(
+                "\nTotal Size: {}\nTotal Objects: {count}",
+                format_size(bytes)
+            ),
+        )
+    }
+
+    fn depth(&self) -> Depth {
+        if self.recursive {
+            Depth::Recursive
+        } else {
+            Depth::Shallow
+        }
+    }
+
+    fn list_mode(&self) -> ListMode {
+        match self.incomplete {
+            true => ListMode::Uploads,
+            false => self.history.list_mode(),
+        }
+    }
+
+    async fn list_path(
+        &self,
+        session: &Session,
+        location: &Location,
+        total: &mut Total,
+    ) -> Result<(), Error> {
+        let (url, folder) = (session.url(location)?, session.url(&location.as_folder())?);
+        if let Location::Remote(remote) = location
+            && remote.bucket.is_empty()
+        {
+            for (name, modified) in buckets::list(&*session.client(&remote.alias)?).await? {
+                let name = format!("{name}/");
+                if self.recursive {
+                    let list = session.list_with_mode(
+                        &location.join(&name)?,
+                        self.list_mode(),
+                        self.depth(),
+                    )?;
+                    self.print_listing(session, list, (&folder, &name), total)
+                        .await?;
+                } else {
+                    let entry = ListEntry {
+                        name,
+                        kind: EntryKind::Folder,
+                        modified,
+                        ..ListEntry::default()
+                    };
+                    print_entry(session, &entry, "", &folder, 1)?;
+                }
+            }
+            return Ok(());
+        }
+        let mut entry = match (self.stat(session, location).await?, location) {
+            (Some(Resource::File(_, entry)), _) => entry,
+            (Some(Resource::Object(object)), _) => object.entry,
+            (None, Location::Remote(remote)) => {
+                let lister = BucketLister::with_prefix(
+                    session.client(&remote.alias)?,
+                    remote,
+                    self.list_mode(),
+                    self.depth(),
+                );
+                return self
+                    .print_listing(session, Listing::Remote(lister), (&url, ""), total)
+                    .await;
+            }
+            _ => {
+                let list = session.list_with_mode(location, self.list_mode(), self.depth())?;
+                return self
+                    .print_listing(session, list, (&folder, ""), total)
+                    .await;
+            }
+        };
+        entry.name = base_name(&entry.name).to_owned();
+        self.print_versions(session, &[entry], (&url, ""), total)
+    }
+
+    /// What a path names; `None` if it is taken for how keys begin.
+    async fn stat(
+        &self,
+        session: &Session,
+        location: &Location,
+    ) -> Result<Option<Resource>, Error> {
+        let is_remote = matches!(location, Location::Remote(_));
+        match session.stat_version(location, None, self.list_mode()).await {
+            Ok(Resource::Object(_)) if self.history.versions || self.incomplete => Ok(None),
+            // The second says that there is no such version.
+            Err(error)
+                if is_remote && (error.is_not_found() || matches!(error, Error::Usage(_))) =>
+            {
+                Ok(None)
+            }
+            resource => resource.map(Some),
+        }
+    }
+
+    /// Tells a list. `at` is the URL of what is listed, and what stands before each name.
+    async fn print_listing(
+        &self,
+        session: &Session,
+        mut list: Listing,
+        base: (&str, &str),
+        total: &mut Total,
+    ) -> Result<(), Error> {
+        let mut key_versions: Vec<ListEntry> = Vec::new();
+        while let Some(entry) = list.next().await? {
+            if key_versions
+                .first()
+                .is_some_and(|first| first.name != entry.name)
+            {
+                self.print_versions(session, &key_versions, base, total)?;
+                key_versions.clear();
+            }
+            key_versions.push(entry);
+        }
+        self.print_versions(session, &key_versions, base, total)
+    }
+
+    /// Tells the versions of one key, which come from the newest on, and are numbered from the oldest on.
+    fn print_versions(
+        &self,
+        session: &Session,
+        key_versions: &[ListEntry],
+        (url, prefix): (&str, &str),
+        total: &mut Total,
+    ) -> Result<(), Error> {
+        for (index, entry) in key_versions.iter().enumerate() {
+            if entry.kind == EntryKind::File {
+                if self
+                    .storage_class
+                    .as_ref()
+                    .is_some_and(|class| *class != entry.storage_class)
+                {
+                    continue;
+                }
+                total.count += 1;
+                total.size += entry.size;
+            }
+            print_entry(session, entry, prefix, url, key_versions.len() - index)?;
+        }
+        Ok(())
+    }
+}
+
+/// Tells one entry, with the number of its version.
+fn print_entry(
+    session: &Session,
+    entry: &ListEntry,
+    prefix: &str,
+    url: &str,
+    ordinal: usize,
+) -> Result<(), Error> {
+    let name = format!("{prefix}{}", entry.name);
+    let (kind, styled_name) = match entry.kind {
+        EntryKind::File => ("file", name.clone()),
+        EntryKind::Folder => ("folder", session.output.bold(&name)),
+    };
+    let mut record = json!({
+        "type": kind, "lastModified": s3_types::iso8601(entry.modified), "size": entry.size, "key": name, "etag": entry.etag,
+        "url": url, "versionOrdinal": ordinal,
+    });
+    if !entry.storage_class.is_empty() {
+        record["storageClass"] = entry.storage_class.as_str().into();
+    }
+    let mut version = String::new();
+    if let Some(info) = &entry.version {
+        record["versionId"] = info.id.as_str().into();
+        record["isDeleteMarker"] = info.is_delete_marker.into();
+        record["isLatest"] = info.is_latest.into();
+        version = format!(
+            "{} v{ordinal} {} ",
+            info.id,
+            if info.is_delete_marker { "DEL" } else { "PUT" }
+        );
+    }
+    let class = if entry.storage_class.is_empty() {
+        String::new()
+    } else {
+        format!("{} ", entry.storage_class)
+    };
+    let line = format!(
+        "[{}] {:>7} {class}{version}{styled_name}",
+        format_modified(entry),
+        format_size(entry.size)
+    );
+    session.output.print(record, line)
+}
+
+/// Folders have no time, except for buckets.
+fn format_modified(entry: &ListEntry) -> String {
+    match entry.modified == Timestamp::default() {
+        true => " ".repeat("2026-12-18 17:03:14 UTC".len()),
+        false => format_time(entry.modified),
+    }
+}

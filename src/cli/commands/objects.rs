@@ -1,0 +1,487 @@
+//! `cat`, `head`, `pipe` and `stat`: one object, or a few.
+
+use std::io::{Write, stdout};
+use std::iter::once;
+
+use clap::Args;
+use http::{HeaderMap, Method};
+use indicatif::ProgressBar;
+use s3_types::{Element, Encryption, parse_encryption};
+use serde_json::{Map, Value, json};
+
+use crate::admin::AdminRequest;
+use crate::chunk_stream::{ChunkStream, RemoteObject};
+use crate::commands::cp::{MultipartArgs, NewObjectArgs};
+use crate::commands::{RewindArgs, VersionArgs, anonymous, version};
+use crate::error::Error;
+use crate::list::{Depth, ListEntry, ListMode};
+use crate::location::{Location, RemotePath, base_name};
+use crate::output::{format_size, format_time};
+use crate::request::{ApiRequest, ApiResponse, child_text};
+use crate::s3_client::{S3Client, now};
+use crate::session::{Resource, Session};
+use crate::sse::SseReadArgs;
+use crate::tags;
+use crate::upload::is_metadata_header;
+
+/// Prints what objects hold.
+#[derive(Args)]
+pub(crate) struct CatArgs {
+    /// Leave out so many bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    offset: u64,
+    /// Only so many bytes, the last ones.
+    #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
+    tail: Option<u64>,
+    /// Only this one of the parts in which it was made. All of it is in memory.
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
+    part_number: Option<u32>,
+    /// This version.
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
+    version_id: Option<String>,
+    #[command(flatten)]
+    when: RewindArgs,
+    #[command(flatten)]
+    pub(super) sse: SseReadArgs,
+    /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
+    #[arg(value_name = "PATH", default_value = "-")]
+    paths: Vec<String>,
+}
+
+impl CatArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        for path in &self.paths {
+            if let Some(number) = self.part_number {
+                let (location, version) =
+                    (session.parse_location(path), self.version_id.as_deref());
+                let Resource::Object(object) = session
+                    .stat_version(&location, version, self.when.list_mode())
+                    .await?
+                else {
+                    return Err(Error::Usage(format!(
+                        "`{path}` is no object, and has no parts"
+                    )));
+                };
+                stdout().write_all(&object.fetch_part(number).await?)?;
+                continue;
+            }
+            let start = |len: u64| {
+                self.tail
+                    .map_or(self.offset, |tail| len.saturating_sub(tail))
+            };
+            let mut stream =
+                open_stream(session, path, self.version_id.as_deref(), self.when, start).await?;
+            while let Some(bytes) = stream.next().await? {
+                stdout().write_all(&bytes)?;
+            }
+        }
+        Ok(stdout().flush()?)
+    }
+}
+
+/// Prints the first lines of objects.
+#[derive(Args)]
+pub(crate) struct HeadArgs {
+    /// How many.
+    #[arg(short = 'n', long, default_value_t = 10)]
+    lines: usize,
+    /// This version.
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
+    version_id: Option<String>,
+    #[command(flatten)]
+    when: RewindArgs,
+    #[command(flatten)]
+    pub(super) sse: SseReadArgs,
+    /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
+    #[arg(value_name = "PATH", default_value = "-")]
+    paths: Vec<String>,
+}
+
+impl HeadArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        for path in &self.paths {
+            let mut stream =
+                open_stream(session, path, self.version_id.as_deref(), self.when, |_| 0).await?;
+            let mut remaining = self.lines;
+            while remaining > 0
+                && let Some(bytes) = stream.next().await?
+            {
+                for line in bytes.split_inclusive(|byte| *byte == b'\n').take(remaining) {
+                    stdout().write_all(line)?;
+                    remaining -= usize::from(line.ends_with(b"\n"));
+                }
+            }
+        }
+        Ok(stdout().flush()?)
+    }
+}
+
+/// `start` says by the length where to begin.
+async fn open_stream(
+    session: &Session,
+    path: &str,
+    version: Option<&str>,
+    when: RewindArgs,
+    start: impl Fn(u64) -> u64,
+) -> Result<ChunkStream, Error> {
+    if path == "-" {
+        return match start(u64::MAX) {
+            0 => Ok(ChunkStream::from_stdin_unbuffered()),
+            _ => Err(Error::Usage(
+                "the standard input is only read whole".to_owned(),
+            )),
+        };
+    }
+    match session
+        .stat_version(&session.parse_location(path), version, when.list_mode())
+        .await?
+    {
+        Resource::File(path, entry) => ChunkStream::from_file(&path, start(entry.size)..entry.size),
+        Resource::Object(object) => {
+            let start = start(object.entry.size);
+            object.download_from(start, None).await
+        }
+        Resource::Folder => Err(Error::Usage(format!("`{path}` is a folder"))),
+    }
+}
+
+/// Makes an object of the standard input.
+#[derive(Args)]
+pub(crate) struct PipeArgs {
+    #[command(flatten)]
+    pub(super) object: NewObjectArgs,
+    #[command(flatten)]
+    multipart: MultipartArgs,
+    /// ALIAS/BUCKET/KEY.
+    pub(super) path: String,
+}
+
+impl PipeArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (_, to) = session.resolve_bucket(&self.path)?;
+        if to.key.is_empty() || to.key.ends_with('/') {
+            return Err(Error::Usage(format!(
+                "`{to}` names no object: write {to}/KEY"
+            )));
+        }
+        let mut upload = self
+            .object
+            .copy_options()?
+            .new_upload(session, &to, HeaderMap::new())?;
+        upload.parts = self.multipart.part_options();
+        let progress = ProgressBar::hidden();
+        upload
+            .run(
+                ChunkStream::from_stdin().with_progress(progress.clone()),
+                None,
+            )
+            .await?;
+        let len = progress.position();
+        session.output.print(
+            json!({ "target": self.path, "size": len }),
+            format!("{len} bytes -> `{to}`"),
+        )
+    }
+}
+
+/// Says what is known.
+#[derive(Args)]
+pub(crate) struct StatArgs {
+    /// Of all that is in a folder or bucket.
+    #[arg(short, long)]
+    recursive: bool,
+    /// This version.
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
+    version_id: Option<String>,
+    #[command(flatten)]
+    history: VersionArgs,
+    /// Of all buckets of a server, say as much as of one.
+    #[arg(short, long)]
+    verbose: bool,
+    /// Ask for no list: what is no object is not there.
+    #[arg(long, conflicts_with_all = ["recursive", "versions", "rewind"])]
+    no_list: bool,
+    #[command(flatten)]
+    pub(super) sse: SseReadArgs,
+    /// ALIAS/BUCKET/KEY, or a file.
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<String>,
+}
+
+impl StatArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        for path in &self.paths {
+            let location = session.parse_location(path);
+            if let Location::Remote(remote) = &location
+                && remote.key.is_empty()
+                && !self.recursive
+                && self.history.list_mode() == ListMode::Objects
+            {
+                self.stat_buckets(session, remote).await?;
+                continue;
+            }
+            if let (Location::Remote(target), true) = (&location, self.no_list) {
+                let object = RemoteObject::stat(
+                    session.client(&target.alias)?,
+                    target.clone(),
+                    self.version_id.clone(),
+                );
+                print_stat(session, Resource::Object(object.await?), base_name(path)).await?;
+                continue;
+            }
+            let version = self.version_id.as_deref();
+            for resource in session
+                .stat_versions(&location, version, self.history.list_mode())
+                .await?
+            {
+                match resource {
+                    Resource::Folder if self.recursive || location.ends_with_slash() => {
+                        self.stat_folder(session, &location).await?
+                    }
+                    resource => print_stat(session, resource, base_name(path)).await?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells of a bucket, or of all buckets of a server.
+    async fn stat_buckets(&self, session: &Session, target: &RemotePath) -> Result<(), Error> {
+        let client = session.client(&target.alias)?;
+        if !target.bucket.is_empty() {
+            return stat_bucket(session, &client, target).await;
+        }
+        for (name, _) in crate::buckets::list(&client).await? {
+            match self.verbose {
+                true => stat_bucket(session, &client, &target.join(&name)).await?,
+                false => print_stat(session, Resource::Folder, &name).await?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn stat_folder(&self, session: &Session, folder: &Location) -> Result<(), Error> {
+        let depth = match self.recursive {
+            true => Depth::Recursive,
+            false => Depth::Shallow,
+        };
+        let mut list = session.list_with_mode(folder, self.history.list_mode(), depth)?;
+        while let Some(entry) = list.next().await? {
+            let name = entry.name.clone();
+            print_stat(session, session.resolve_entry(folder, entry)?, &name).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Tells all of an object or file.
+async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result<(), Error> {
+    let (entry, head, version) = match resource {
+        Resource::File(_, entry) => (entry, None, None),
+        Resource::Object(object) if object.entry.is_delete_marker() => {
+            (object.entry, None, object.version)
+        }
+        Resource::Object(object) => {
+            let RemoteObject {
+                entry,
+                head,
+                version,
+                ..
+            } = object.with_metadata().await?;
+            (entry, head, version)
+        }
+        Resource::Folder => {
+            let name = format!("{}/", base_name(name));
+            let record = json!({ "name": name, "lastModified": s3_types::iso8601(now()), "size": 0, "etag": "", "type": "folder" });
+            return session
+                .output
+                .print(record, format!("Name      : {name}\nType      : folder\n"));
+        }
+    };
+    let fields = head
+        .as_ref()
+        .map(|head| metadata_fields(&head.headers))
+        .unwrap_or_default();
+    let version = version.or_else(|| head.as_deref().and_then(version_of));
+    let ListEntry {
+        size: bytes,
+        modified,
+        etag,
+        ..
+    } = &entry;
+    let mut lines = vec![
+        format!("Name      : {name}"),
+        format!("Date      : {}", format_time(*modified)),
+        format!("Size      : {}", format_size(*bytes)),
+    ];
+    if !etag.is_empty() {
+        lines.push(format!("ETag      : {etag}"));
+    }
+    if let Some(version) = &version {
+        let suffix = if entry.is_delete_marker() {
+            " (delete-marker)"
+        } else {
+            ""
+        };
+        lines.push(format!("VersionID : {version}{suffix}"));
+    }
+    lines.push("Type      : file".to_owned());
+    let checksums = head.as_deref().map(checksum_fields).unwrap_or_default();
+    lines.extend(checksums.iter().map(|(name, checksum)| {
+        format!(
+            "Checksum  : {name}:{}",
+            checksum.as_str().unwrap_or_default()
+        )
+    }));
+    lines.extend(metadata_lines(&fields));
+    let mut record = json!({
+        "name": name, "lastModified": s3_types::iso8601(*modified), "size": bytes, "etag": etag, "type": "file", "metadata": fields,
+        "versionID": version.unwrap_or_default(), "checksum": checksums,
+    });
+    if entry.is_delete_marker() {
+        record["deleteMarker"] = true.into();
+    }
+    session.output.print(record, lines.join("\n") + "\n")
+}
+
+fn version_of(head: &ApiResponse) -> Option<String> {
+    let version = head.header("x-amz-version-id");
+    (!version.is_empty()).then(|| version.to_owned())
+}
+
+/// The checksums of an object, by their algorithms.
+fn checksum_fields(head: &ApiResponse) -> Map<String, Value> {
+    let names = head.headers.keys().map(http::HeaderName::as_str);
+    let checksum = |header| {
+        let name = str::strip_prefix(header, "x-amz-checksum-").filter(|name| *name != "type")?;
+        Some((name.to_uppercase(), head.header(header).into()))
+    };
+    names.filter_map(checksum).collect()
+}
+
+/// Tells what is known of a bucket.
+async fn stat_bucket(
+    session: &Session,
+    client: &S3Client,
+    target: &RemotePath,
+) -> Result<(), Error> {
+    let (name, region) = (&target.bucket, client.find_region(&target.bucket).await?);
+    let versioning = version::versioning_status(client, name).await?;
+    let mut record = json!({
+        "name": format!("{name}/"), "type": "folder", "size": 0, "location": region, "lastModified": s3_types::iso8601(now()),
+        "Versioning": { "status": versioning, "MFADelete": "" },
+    });
+    add_bucket_settings(client, target, &mut record).await;
+    let versioning = if versioning.is_empty() {
+        "Un-versioned"
+    } else {
+        &versioning
+    };
+    let mut line = format!(
+        "Name      : {name}/\nType      : folder\nMetadata  :\n  Versioning: {versioning}\n  Location: {region}\n"
+    );
+    if let Some(kind) = record["Policy"]["type"].as_str() {
+        line += &format!("  Anonymous: {kind}\n");
+    }
+    let usage = &record["Usage"];
+    if let Some(bytes) = usage["size"].as_u64() {
+        line += &format!(
+            "  Usage: {}, {} objects\n",
+            format_size(bytes),
+            usage["objectsCount"]
+        );
+    }
+    session.output.print(record, line)
+}
+
+/// Adds what else a server tells of a bucket. Not every one has all of it, and not everybody may ask.
+async fn add_bucket_settings(client: &S3Client, target: &RemotePath, record: &mut Value) {
+    if let Ok(policy) = anonymous::get_policy(client, &target.bucket).await {
+        let kind = anonymous::rule_name(anonymous::permission_name(&policy, target));
+        record["Policy"] = json!({ "type": kind, "policy": policy.to_string() });
+    }
+    let response = client
+        .send(&ApiRequest::new(Method::GET, &target.bucket, "").query("encryption", ""))
+        .await;
+    record["Encryption"] = match response
+        .map(|response| parse_encryption(&response.body).map(|config| config.into_encryption()))
+    {
+        Ok(Ok(Encryption::SseS3)) => json!({ "algorithm": "AES256" }),
+        Ok(Ok(Encryption::SseKms { key, .. })) => json!({ "algorithm": "aws:kms", "keyId": key }),
+        _ => json!({}),
+    };
+    let lock = client
+        .send(&ApiRequest::new(Method::GET, &target.bucket, "").query("object-lock", ""))
+        .await;
+    record["ObjectLock"] = object_lock_record(
+        lock.and_then(|response| response.parse_xml("ObjectLockConfiguration"))
+            .ok(),
+    );
+    if let Ok(tags) = tags::read(client, target, None).await {
+        record["tagging"] = tags.pairs().iter().cloned().collect();
+    }
+    if let Ok(usage) = AdminRequest::new(client, Method::GET, "datausageinfo")
+        .read_json::<Value>()
+        .await
+    {
+        let bucket_usage = usage["bucketsUsageInfo"].get(&target.bucket).cloned();
+        let empty =
+            || json!({ "size": 0, "objectsCount": 0, "versionsCount": 0, "deleteMarkersCount": 0 });
+        record["Usage"] = bucket_usage.unwrap_or_else(empty);
+    }
+}
+
+/// How a bucket locks its objects, in the fields of `mc`.
+fn object_lock_record(config: Option<Element>) -> Value {
+    let enabled = config
+        .as_ref()
+        .map_or("", |config| child_text(config, "ObjectLockEnabled"));
+    let rules = config.iter().flat_map(|config| &config.children);
+    let rule = rules.flat_map(|rule| &rule.children).next();
+    let field = |name| rule.map_or("", |rule| child_text(rule, name));
+    let validity = match (field("Days"), field("Years")) {
+        ("", "") => String::new(),
+        ("", years) => format!("{years}YEARS"),
+        (days, _) => format!("{days}DAYS"),
+    };
+    json!({ "enabled": enabled, "mode": field("Mode"), "validity": validity })
+}
+
+/// What is known of an object, for programs.
+fn metadata_fields(headers: &HeaderMap) -> Map<String, Value> {
+    let mut fields = Map::new();
+    for (name, value) in headers {
+        let name = name.as_str();
+        if !is_metadata_header(name)
+            && !matches!(name, "x-amz-storage-class" | "x-amz-tagging-count")
+            && !name.starts_with("x-amz-object-lock")
+            && !name.starts_with("x-amz-server-side")
+        {
+            continue;
+        }
+        // As HTTP libraries write them, and scripts look for them.
+        let name: Vec<String> = name.split('-').map(capitalize).collect();
+        fields.insert(
+            name.join("-"),
+            String::from_utf8_lossy(value.as_bytes()).into(),
+        );
+    }
+    fields
+}
+
+/// The same for people.
+fn metadata_lines(fields: &Map<String, Value>) -> Vec<String> {
+    let Some(width) = fields.keys().map(String::len).max() else {
+        return Vec::new();
+    };
+    let values = fields
+        .iter()
+        .map(|(name, value)| format!("  {name:width$}: {}", value.as_str().unwrap_or_default()));
+    once("Metadata  :".to_owned()).chain(values).collect()
+}
+
+fn capitalize(word: &str) -> String {
+    let mut chars = word.chars();
+    let first = chars.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(chars).collect()
+}

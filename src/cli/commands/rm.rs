@@ -1,0 +1,343 @@
+//! `rm`: objects go.
+
+use std::io::{BufRead, stdin};
+use std::sync::Arc;
+
+use clap::Args;
+use http::Method;
+use serde_json::json;
+use types::Timestamp;
+
+use crate::buckets;
+use crate::chunk_stream::RemoteObject;
+use crate::commands::{AgeFilter, parse_rewind};
+use crate::delete::{BatchDeleter, DeleteOutcome};
+use crate::error::Error;
+use crate::list::{BucketLister, Depth, ListEntry, ListMode};
+use crate::location::{Location, RemotePath};
+use crate::request::ApiRequest;
+use crate::s3_client::{S3Client, now};
+use crate::session::{Resource, Session};
+
+/// Removes objects.
+#[derive(Args)]
+pub(crate) struct RmArgs {
+    /// All that is in a folder or bucket. Needs --force.
+    #[arg(short, long)]
+    recursive: bool,
+    /// Really remove many. What is not there is no failure then.
+    #[arg(long)]
+    force: bool,
+    /// Also a whole server.
+    #[arg(long)]
+    dangerous: bool,
+    /// All versions. Needs --force.
+    #[arg(long)]
+    versions: bool,
+    /// Of these, only those that were made by then: so long ago, such as 7d, or at a time of UTC.
+    #[arg(long, value_name = "TIME", requires = "versions", value_parser = |text: &str| parse_rewind(text, now()))]
+    rewind: Option<Timestamp>,
+    /// Only versions that are not the current one. Needs --force.
+    #[arg(long)]
+    non_current: bool,
+    /// This version.
+    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "non_current"])]
+    version_id: Option<String>,
+    /// Uploads that nobody has ended.
+    #[arg(short = 'I', long, conflicts_with_all = ["versions", "non_current", "version_id"])]
+    incomplete: bool,
+    /// Only say what would be removed.
+    #[arg(long, alias = "fake")]
+    dry_run: bool,
+    /// Also those that the lines of the standard input name.
+    #[arg(long)]
+    stdin: bool,
+    #[command(flatten)]
+    age: AgeFilter,
+    /// ALIAS/BUCKET/KEY.
+    #[arg(value_name = "PATH", required_unless_present = "stdin")]
+    paths: Vec<String>,
+}
+
+impl RmArgs {
+    pub(crate) async fn run(mut self, session: &Session) -> Result<(), Error> {
+        let is_bulk = self.recursive || self.versions || self.non_current || self.stdin;
+        if is_bulk && !self.force && !self.dry_run {
+            let message =
+                "this removes many objects: add --force to do it, or --dry-run to see which";
+            return Err(Error::Usage(message.to_owned()));
+        }
+        if self.stdin {
+            let lines: Result<Vec<String>, _> = stdin().lock().lines().collect();
+            self.paths.extend(lines?);
+        }
+        let mut failed = 0;
+        for path in &self.paths {
+            let remote = session.parse_remote(path)?;
+            if let Err(error) = self.remove(session, &remote, &mut failed).await {
+                session.output.print_error(&session.program, &error);
+                failed += 1;
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+
+    async fn remove(
+        &self,
+        session: &Session,
+        target: &RemotePath,
+        failed: &mut usize,
+    ) -> Result<(), Error> {
+        let client = session.client(&target.alias)?;
+        if target.bucket.is_empty() {
+            if !(self.recursive && self.dangerous) {
+                return Err(Error::Usage(format!(
+                    "`{target}` is a whole server: name a bucket, or add --recursive --force --dangerous"
+                )));
+            }
+            for (bucket, _) in buckets::list(&client).await? {
+                self.remove_all(session, &client, &target.join(&bucket), failed)
+                    .await?;
+            }
+            return Ok(());
+        }
+        let folder_error = || {
+            Error::Usage(format!(
+                "`{target}` is a folder: add --recursive --force to remove what is in it"
+            ))
+        };
+        if self.recursive || self.versions || self.non_current || self.incomplete {
+            return match (target.key.is_empty() || target.key.ends_with('/')) && !self.recursive {
+                true => Err(folder_error()),
+                false => self.remove_all(session, &client, target, failed).await,
+            };
+        }
+        if target.key.is_empty() {
+            return Err(folder_error());
+        }
+        let entry =
+            match RemoteObject::stat(Arc::clone(&client), target.clone(), self.version_id.clone())
+                .await
+            {
+                Ok(object) => object.entry,
+                // The version is the mark of a deletion.
+                Err(error) if self.version_id.is_some() && error.code() == "MethodNotAllowed" => {
+                    ListEntry::default()
+                }
+                Err(error) if error.is_not_found() => {
+                    let location = Location::Remote(target.clone());
+                    let is_folder = self.version_id.is_none()
+                        && matches!(session.stat(&location, None).await, Ok(Resource::Folder));
+                    return match is_folder {
+                        true => Err(folder_error()),
+                        false if self.force => Ok(()),
+                        false => Err(error),
+                    };
+                }
+                Err(error) => return Err(error),
+            };
+        if !self.age.matches(entry.modified, now()) {
+            return Ok(());
+        }
+        let version = self.version_id.as_deref();
+        if self.dry_run {
+            return print_dry_run(session, target, version, entry.modified);
+        }
+        let mut request = ApiRequest::new(Method::DELETE, &target.bucket, &target.key);
+        if let Some(version) = version {
+            request = request.query("versionId", version);
+        }
+        let response = client.send(&request).await?;
+        let created_marker = version.is_none() && response.header("x-amz-delete-marker") == "true";
+        print_removed(
+            session,
+            target,
+            version,
+            created_marker.then(|| response.header("x-amz-version-id")),
+        )
+    }
+
+    /// Removes all of one key, and with --recursive all below it.
+    async fn remove_all(
+        &self,
+        session: &Session,
+        client: &Arc<S3Client>,
+        target: &RemotePath,
+        failed: &mut usize,
+    ) -> Result<(), Error> {
+        let mode = match (self.versions || self.non_current, self.incomplete) {
+            (true, _) => self
+                .rewind
+                .map_or(ListMode::Versions, ListMode::VersionsUntil),
+            (false, true) => ListMode::Uploads,
+            (false, false) => ListMode::Objects,
+        };
+        let base = target.key.rsplit('/').next().unwrap_or_default().to_owned();
+        let folder = target.key[..target.key.len() - base.len()].to_owned();
+        let mut lister =
+            BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive);
+        let mut deleter = BatchDeleter::new(Arc::clone(client), target);
+        while let Some(entry) = lister.next().await? {
+            // `a` means `a`, with --recursive also `a/b`, and never `ab`.
+            let in_scope = entry.name.strip_prefix(&base).is_some_and(|rest| {
+                rest.is_empty() || self.recursive && (base.is_empty() || rest.starts_with('/'))
+            });
+            let current = entry
+                .version
+                .as_ref()
+                .is_some_and(|version| version.is_latest);
+            if !in_scope || self.non_current && current || !self.age.matches(entry.modified, now())
+            {
+                continue;
+            }
+            let key = format!("{folder}{}", entry.name);
+            let version = entry.version.map(|version| version.id);
+            if self.dry_run {
+                print_dry_run(
+                    session,
+                    &RemotePath {
+                        key,
+                        ..target.clone()
+                    },
+                    version.as_deref(),
+                    entry.modified,
+                )?;
+            } else if mode == ListMode::Uploads {
+                client
+                    .send(
+                        &ApiRequest::new(Method::DELETE, &target.bucket, &key)
+                            .query("uploadId", &entry.etag),
+                    )
+                    .await?;
+                print_removed(
+                    session,
+                    &RemotePath {
+                        key,
+                        ..target.clone()
+                    },
+                    None,
+                    None,
+                )?;
+            } else {
+                let removed = deleter.add(key, version).await?;
+                self.print_outcomes(session, removed, failed)?;
+            }
+        }
+        let removed = deleter.flush().await?;
+        self.print_outcomes(session, removed, failed)
+    }
+
+    fn print_outcomes(
+        &self,
+        session: &Session,
+        removed: Vec<DeleteOutcome>,
+        failed: &mut usize,
+    ) -> Result<(), Error> {
+        for DeleteOutcome {
+            object,
+            version,
+            result,
+        } in removed
+        {
+            match result {
+                Ok(marker) => {
+                    print_removed(session, &object, version.as_deref(), marker.as_deref())?
+                }
+                Err(error) => {
+                    session.output.print_error(&session.program, &error);
+                    *failed += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Tells that an object or a version is gone, or that a delete marker hides it.
+fn print_removed(
+    session: &Session,
+    object: &RemotePath,
+    version: Option<&str>,
+    marker: Option<&str>,
+) -> Result<(), Error> {
+    let (action, version) = match marker {
+        Some(_) => ("Created delete marker", marker),
+        None => ("Removed", version),
+    };
+    let record = json!({
+        "key": object.to_string(), "versionID": version.unwrap_or_default(), "deleteMarker": marker.is_some(), "modTime": null, "dryRun": false,
+    });
+    session
+        .output
+        .print(record, format_line(action, object, version))
+}
+
+/// Tells that one would be.
+fn print_dry_run(
+    session: &Session,
+    object: &RemotePath,
+    version: Option<&str>,
+    modified: Timestamp,
+) -> Result<(), Error> {
+    let record = json!({
+        "key": object.to_string(), "versionID": version.unwrap_or_default(), "deleteMarker": false, "modTime": s3_types::iso8601(modified), "dryRun": true,
+    });
+    session
+        .output
+        .print(record, format_line("Would remove", object, version))
+}
+
+fn format_line(action: &str, object: &RemotePath, version: Option<&str>) -> String {
+    match version {
+        Some(version) => format!("{action} `{object}` (versionId={version})."),
+        None => format!("{action} `{object}`."),
+    }
+}
+
+/// Removes everything that is in a bucket.
+pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) -> Result<(), Error> {
+    let mut deleter = BatchDeleter::new(Arc::clone(client), bucket);
+    let mut lister = BucketLister::in_folder(
+        Arc::clone(client),
+        bucket,
+        ListMode::Versions,
+        Depth::Recursive,
+    );
+    loop {
+        let removed = match lister.next().await? {
+            Some(entry) => {
+                deleter
+                    .add(entry.name, entry.version.map(|version| version.id))
+                    .await?
+            }
+            None => {
+                let removed = deleter.flush().await?;
+                removed
+                    .into_iter()
+                    .try_for_each(|removed| removed.result.map(drop))?;
+                break;
+            }
+        };
+        removed
+            .into_iter()
+            .try_for_each(|removed| removed.result.map(drop))?;
+    }
+    let mut uploads = BucketLister::in_folder(
+        Arc::clone(client),
+        bucket,
+        ListMode::Uploads,
+        Depth::Recursive,
+    );
+    while let Some(upload) = uploads.next().await? {
+        client
+            .send(
+                &ApiRequest::new(Method::DELETE, &bucket.bucket, &upload.name)
+                    .query("uploadId", &upload.etag),
+            )
+            .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,279 @@
+//! `share`: links for whoever has no keys.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use http::Method;
+use s3_types::{iso8601, parse_iso8601};
+use serde_json::{Map, Value, json};
+
+use crate::admin::str_field;
+use crate::commands::parse_duration;
+use crate::config::write_private;
+use crate::error::Error;
+use crate::list::Depth;
+use crate::location::{Location, RemotePath};
+use crate::presigned_post::{KeyMatch, PresignedPost};
+use crate::request::ApiRequest;
+use crate::s3_client::now;
+use crate::session::Session;
+
+/// For how long a link may be good.
+pub(super) const MAX_LIFETIME: Duration = Duration::from_secs(604_800);
+
+/// What a link is for.
+#[derive(Subcommand)]
+pub(crate) enum ShareCommand {
+    /// To fetch an object.
+    Download {
+        #[command(flatten)]
+        args: ShareArgs,
+        /// One for each object of a folder.
+        #[arg(short, long)]
+        recursive: bool,
+        /// Of this version.
+        #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "recursive")]
+        version_id: Option<String>,
+    },
+    /// To make an object.
+    Upload {
+        #[command(flatten)]
+        args: ShareArgs,
+        /// Any object whose key begins so.
+        #[arg(short, long)]
+        recursive: bool,
+        /// Only of this type.
+        #[arg(short = 'T', long, value_name = "TYPE")]
+        content_type: Option<String>,
+    },
+    /// List the links that were made here and are still good.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Which.
+        #[arg(value_parser = ["download", "upload"])]
+        kind: String,
+    },
+}
+
+/// What, and for how long.
+#[derive(Args)]
+pub(crate) struct ShareArgs {
+    /// For how long, up to 7d.
+    #[arg(short = 'E', long, value_name = "TIME", value_parser = parse_lifetime, default_value = "168h")]
+    expire: Duration,
+    /// ALIAS/BUCKET/KEY.
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<String>,
+}
+
+impl ShareCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (kind, shares) = match self {
+            Self::Download {
+                args,
+                recursive,
+                version_id,
+            } => {
+                let mut objects = args.targets(session)?;
+                if recursive {
+                    objects = list_objects(session, &objects).await?;
+                }
+                (
+                    "download",
+                    args.share_downloads(session, &objects, version_id.as_deref())
+                        .await?,
+                )
+            }
+            Self::Upload {
+                args,
+                recursive,
+                content_type,
+            } => {
+                let key_match = if recursive {
+                    KeyMatch::Prefix
+                } else {
+                    KeyMatch::Exact
+                };
+                (
+                    "upload",
+                    args.share_uploads(session, key_match, content_type.as_deref())
+                        .await?,
+                )
+            }
+            Self::List { kind } => return list(session, &kind),
+        };
+        // The links are good even where nothing can be kept.
+        let _ = save_history(&history_path(session, kind), shares);
+        Ok(())
+    }
+}
+
+/// A link by which an object is fetched.
+pub(super) async fn presign_download(
+    session: &Session,
+    target: &RemotePath,
+    version: Option<&str>,
+    lifetime: Duration,
+) -> Result<String, Error> {
+    let mut request = ApiRequest::new(Method::GET, &target.bucket, &target.key);
+    if let Some(version) = version {
+        request = request.query("versionId", version);
+    }
+    session
+        .client(&target.alias)?
+        .presign(&request, lifetime)
+        .await
+}
+
+/// Links, each with what is remembered of it.
+type Shares = Map<String, Value>;
+
+impl ShareArgs {
+    fn targets(&self, session: &Session) -> Result<Vec<RemotePath>, Error> {
+        self.paths
+            .iter()
+            .map(|path| Ok(session.resolve_bucket(path)?.1))
+            .collect()
+    }
+
+    async fn share_downloads(
+        &self,
+        session: &Session,
+        objects: &[RemotePath],
+        version: Option<&str>,
+    ) -> Result<Shares, Error> {
+        let mut shares = Shares::new();
+        for target in objects {
+            require_object(target)?;
+            let share = presign_download(session, target, version, self.expire).await?;
+            let details = self.print_new_share(session, target, &share, ("versionID", version))?;
+            shares.insert(share, details);
+        }
+        Ok(shares)
+    }
+
+    async fn share_uploads(
+        &self,
+        session: &Session,
+        key_match: KeyMatch,
+        content_type: Option<&str>,
+    ) -> Result<Shares, Error> {
+        let mut shares = Shares::new();
+        for target in &self.targets(session)? {
+            if matches!(key_match, KeyMatch::Exact) {
+                require_object(target)?;
+            }
+            let form = PresignedPost {
+                target,
+                key_match,
+                content_type,
+                lifetime: self.expire,
+            };
+            let alias = session.config.alias(&target.alias).unwrap_or_default();
+            let command = form
+                .curl_command(&*session.client(&target.alias)?, &alias)
+                .await?;
+            let details =
+                self.print_new_share(session, target, &command, ("contentType", content_type))?;
+            shares.insert(command, details);
+        }
+        Ok(shares)
+    }
+
+    /// Tells a new link, and returns what is remembered of it, with one more field.
+    fn print_new_share(
+        &self,
+        session: &Session,
+        target: &RemotePath,
+        share: &str,
+        (name, value): (&str, Option<&str>),
+    ) -> Result<Value, Error> {
+        let url = session
+            .client(&target.alias)?
+            .object_url(&target.bucket, &target.key);
+        let details = json!({ "share": url, name: value.unwrap_or_default(), "date": iso8601(now()), "expiry": self.expire.as_nanos() });
+        print_share(session, share, &details, self.expire)?;
+        Ok(details)
+    }
+}
+
+fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let valid = Some(parse_duration(text)?).filter(|time| !time.is_zero() && *time <= MAX_LIFETIME);
+    valid.ok_or_else(|| "a link is good for up to 7d".to_owned())
+}
+
+fn require_object(target: &RemotePath) -> Result<(), Error> {
+    match target.key.is_empty() || target.key.ends_with('/') {
+        true => Err(Error::Usage(format!(
+            "`{target}` names no object: add --recursive for those of a folder"
+        ))),
+        false => Ok(()),
+    }
+}
+
+async fn list_objects(session: &Session, folders: &[RemotePath]) -> Result<Vec<RemotePath>, Error> {
+    let mut objects = Vec::new();
+    for folder in folders {
+        let mut list = session.list(&Location::Remote(folder.clone()), Depth::Recursive)?;
+        while let Some(entry) = list.next().await? {
+            objects.push(folder.join(&entry.name));
+        }
+    }
+    Ok(objects)
+}
+
+fn list(session: &Session, kind: &str) -> Result<(), Error> {
+    let shares = load_history(&history_path(session, kind));
+    shares
+        .iter()
+        .try_for_each(|(share, details)| print_share(session, share, details, time_left(details)))
+}
+
+fn print_share(
+    session: &Session,
+    share: &str,
+    details: &Value,
+    lifetime: Duration,
+) -> Result<(), Error> {
+    let url = str_field(details, "share");
+    let seconds = lifetime.as_secs();
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let record = json!({ "url": url, "share": share, "contentType": str_field(details, "contentType"), "timeLeft": u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX) });
+    let line = format!(
+        "URL: {url}\nExpire: {days} days {hours} hours {minutes} minutes {} seconds\nShare: {share}\n",
+        seconds % 60
+    );
+    session.output.print(record, line)
+}
+
+/// Where `mc` remembers links.
+fn history_path(session: &Session, kind: &str) -> PathBuf {
+    session
+        .config
+        .directory()
+        .join(format!("share/{kind}s.json"))
+}
+
+/// The links that are still good.
+fn load_history(file: &Path) -> Shares {
+    let history: Value =
+        serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default();
+    let mut shares = history["shares"].as_object().cloned().unwrap_or_default();
+    shares.retain(|_, details| !time_left(details).is_zero());
+    shares
+}
+
+fn save_history(file: &Path, mut shares: Shares) -> Result<(), Error> {
+    shares.extend(load_history(file));
+    fs::create_dir_all(file.with_file_name("")).map_err(Error::file(file))?;
+    let history = json!({ "version": "1", "shares": shares });
+    write_private(file, history.to_string().as_bytes())
+}
+
+fn time_left(details: &Value) -> Duration {
+    let created = parse_iso8601(str_field(details, "date")).unwrap_or_default();
+    let age = Duration::from_millis(now().as_millis().saturating_sub(created.as_millis()));
+    Duration::from_nanos(details["expiry"].as_u64().unwrap_or(0)).saturating_sub(age)
+}

@@ -1,0 +1,129 @@
+//! `support top`: what takes longest, or most.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Subcommand;
+use http::Method;
+use serde_json::Value;
+
+use crate::admin::AdminRequest;
+use crate::error::Error;
+use crate::output::format_size;
+use crate::session::Session;
+
+/// What takes it.
+#[derive(Subcommand)]
+pub(crate) enum TopCommand {
+    /// The keys that clients have been changing for the longest time.
+    Locks {
+        /// The server.
+        alias: String,
+        /// As many at most.
+        #[arg(long, default_value_t = 10)]
+        count: usize,
+    },
+    /// What nodes send and get, second by second.
+    Net {
+        /// The server.
+        alias: String,
+        /// For so many seconds. Without it: until it is stopped.
+        #[arg(short = 'n', value_name = "COUNT")]
+        count: Option<u32>,
+    },
+}
+
+impl TopCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        match self {
+            Self::Locks { alias, count } => locks(&alias, count, session).await,
+            Self::Net { alias, count } => network(&alias, count, session).await,
+        }
+    }
+}
+
+async fn locks(alias: &str, count: usize, session: &Session) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    let request = AdminRequest::new(&client, Method::GET, "top/locks");
+    let locks: Vec<Value> = request
+        .query("count", &count.to_string())
+        .read_json()
+        .await?;
+    locks.into_iter().try_for_each(|lock| {
+        let text = |name: &str| lock[name].as_str().unwrap_or_default();
+        let elapsed = Duration::from_nanos(lock["elapsed"].as_u64().unwrap_or(0));
+        let line = format!("{elapsed:.1?} {} {}", text("owner"), text("resource"));
+        session.output.print(lock.clone(), line)
+    })
+}
+
+/// Bytes that a node got and sent.
+type Traffic = BTreeMap<String, [u64; 2]>;
+
+async fn network(alias: &str, count: Option<u32>, session: &Session) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(alias)?.alias)?;
+    // The first sample is what others are compared with.
+    let samples = count.map_or(0, |count| count.saturating_add(1));
+    let request = AdminRequest::new(&client, Method::GET, "metrics")
+        .query("types", "32")
+        .query("interval", "1s")
+        .query("n", &samples.to_string())
+        .query("by-host", "true");
+    let (mut samples, mut before) = (request.stream_json().await?, Traffic::new());
+    while let Some(sample) = samples.next().await? {
+        let now = parse_traffic(&sample);
+        if !before.is_empty() {
+            let line = format_rates(&before, &now).join("\n");
+            session.output.print(sample, line)?;
+        }
+        before = now;
+    }
+    Ok(())
+}
+
+fn parse_traffic(sample: &Value) -> Traffic {
+    let nodes = sample["by_host"].as_object().into_iter().flatten();
+    let bytes =
+        |metrics: &Value, name: &str| metrics["net"]["netstats"][name].as_u64().unwrap_or(0);
+    let node = |(node, metrics): (&String, &Value)| {
+        (
+            node.clone(),
+            ["rx_bytes", "tx_bytes"].map(|name| bytes(metrics, name)),
+        )
+    };
+    nodes.map(node).collect()
+}
+
+fn format_rates(before: &Traffic, now: &Traffic) -> Vec<String> {
+    let line = |(node, [received, sent]): (&String, &[u64; 2])| {
+        // One that was not there before is shown from the next second on.
+        let [received_before, sent_before] = before.get(node)?;
+        let (received, sent) = (
+            received.saturating_sub(*received_before),
+            sent.saturating_sub(*sent_before),
+        );
+        Some(format!(
+            "{node}  ↓ {}/s  ↑ {}/s",
+            format_size(received),
+            format_size(sent)
+        ))
+    };
+    now.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn rates_are_differences_between_samples() {
+        let sample = |received, sent| {
+            let net = json!({ "netstats": { "rx_bytes": received, "tx_bytes": sent } });
+            parse_traffic(&json!({ "by_host": { "a:1": { "net": net } } }))
+        };
+        let lines = format_rates(&sample(1000, 5), &sample(3048, 5));
+        assert_eq!(lines, ["a:1  ↓ 2KiB/s  ↑ 0B/s"]);
+    }
+}

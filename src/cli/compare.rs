@@ -1,0 +1,184 @@
+//! Two lists, side by side.
+
+use crate::error::Error;
+use crate::list::{ListEntry, Listing};
+
+/// What two folders have, by name, in order.
+pub(crate) struct MergedListing {
+    first: Listing,
+    second: Option<Listing>,
+    /// What was read of the second list and not answered yet.
+    next_second: Option<ListEntry>,
+    next_first: Option<ListEntry>,
+    started: bool,
+}
+
+impl MergedListing {
+    /// `second` is `None` for a folder that is not there yet.
+    pub(crate) fn new(first: Listing, second: Option<Listing>) -> Self {
+        Self {
+            first,
+            second,
+            next_second: None,
+            next_first: None,
+            started: false,
+        }
+    }
+
+    /// The next name, as each of them has it. One has it at least, until both end.
+    pub(crate) async fn next(&mut self) -> Result<(Option<ListEntry>, Option<ListEntry>), Error> {
+        if !self.started {
+            self.started = true;
+            self.advance_second().await?;
+            self.next_first = self.first.next().await?;
+        }
+        let order = match (&self.next_first, &self.next_second) {
+            (Some(first), Some(second)) => first.name.cmp(&second.name),
+            (Some(_), None) => std::cmp::Ordering::Less,
+            _ => std::cmp::Ordering::Greater,
+        };
+        let first = if order.is_le() {
+            self.next_first.take()
+        } else {
+            None
+        };
+        let second = if order.is_ge() {
+            self.next_second.take()
+        } else {
+            None
+        };
+        if first.is_some() {
+            self.next_first = self.first.next().await?;
+        }
+        if second.is_some() {
+            self.advance_second().await?;
+        }
+        Ok((first, second))
+    }
+
+    async fn advance_second(&mut self) -> Result<(), Error> {
+        self.next_second = match &mut self.second {
+            Some(second) => second.next().await?,
+            None => None,
+        };
+        Ok(())
+    }
+}
+
+/// Whether one may well hold something else than the other, of the same name.
+pub(crate) fn differs(source: &ListEntry, target: &ListEntry) -> bool {
+    if source.size != target.size {
+        return true;
+    }
+    let same_etag = !source.etag.is_empty() && source.etag == target.etag;
+    !same_etag && source.modified > target.modified
+}
+
+/// Whether text is of a pattern, in which `*` stands for anything and `?` for one character.
+pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
+    let (pattern, text): (Vec<char>, Vec<char>) =
+        (pattern.chars().collect(), text.chars().collect());
+    let (mut pattern_pos, mut text_pos) = (0, 0);
+    // Where the last star stands, and how much of the text it takes.
+    let mut star: Option<(usize, usize)> = None;
+    while let Some(ch) = text.get(text_pos) {
+        match pattern.get(pattern_pos) {
+            Some('*') => {
+                star = Some((pattern_pos, text_pos));
+                pattern_pos += 1;
+            }
+            Some(expected) if *expected == '?' || expected == ch => {
+                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1)
+            }
+            _ => {
+                let Some((star_pos, star_end)) = star else {
+                    return false;
+                };
+                star = Some((star_pos, star_end + 1));
+                (pattern_pos, text_pos) = (star_pos + 1, star_end + 1);
+            }
+        }
+    }
+    pattern
+        .get(pattern_pos..)
+        .unwrap_or_default()
+        .iter()
+        .all(|ch| *ch == '*')
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use types::Timestamp;
+
+    use super::*;
+    use crate::list::{Depth, DirWalker};
+
+    #[tokio::test]
+    async fn merged_listing_yields_each_name_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let list = |name: &str, files: &[&str]| {
+            let path = dir.path().join(name);
+            fs::create_dir(&path).unwrap();
+            files
+                .iter()
+                .for_each(|file| fs::write(path.join(file), "").unwrap());
+            Listing::Local(DirWalker::new(&path, Depth::Recursive).unwrap())
+        };
+        let mut merged = MergedListing::new(
+            list("1", &["a", "b", "d"]),
+            Some(list("2", &["b", "c", "e", "f"])),
+        );
+        let mut names = Vec::new();
+        loop {
+            let (first, second) = merged.next().await.unwrap();
+            match (first, second) {
+                (None, None) => break,
+                (Some(first), None) => names.push(format!("<{}", first.name)),
+                (None, Some(second)) => names.push(format!(">{}", second.name)),
+                (Some(first), Some(_)) => names.push(first.name),
+            }
+        }
+        assert_eq!(names, ["<a", "b", ">c", "<d", ">e", ">f"]);
+        let mut first_only = MergedListing::new(list("3", &["a"]), None);
+        assert!(first_only.next().await.unwrap().0.is_some());
+        assert!(first_only.next().await.unwrap().0.is_none());
+    }
+
+    #[test]
+    fn differs_when_source_is_newer_or_size_changed() {
+        let entry = |size, seconds: u64, etag: &str| ListEntry {
+            size,
+            modified: Timestamp::from_millis(seconds * 1000),
+            etag: etag.to_owned(),
+            ..ListEntry::default()
+        };
+        assert!(differs(&entry(1, 0, ""), &entry(2, 5, "")));
+        assert!(differs(&entry(1, 9, ""), &entry(1, 5, "x")));
+        assert!(!differs(&entry(1, 9, "x"), &entry(1, 5, "x")));
+        assert!(!differs(&entry(1, 5, ""), &entry(1, 5, "x")));
+    }
+
+    #[test]
+    fn glob_must_match_entire_text() {
+        for (pattern, text) in [
+            ("*.jpg", "a/b.jpg"),
+            ("a?c", "aüc"),
+            ("*", ""),
+            ("a*b*c", "axbxbxc"),
+            ("", ""),
+        ] {
+            assert!(glob_matches(pattern, text), "{pattern} {text}");
+        }
+        for (pattern, text) in [
+            ("*.jpg", "a.jpgs"),
+            ("a?c", "ac"),
+            ("", "a"),
+            ("a*b", "ab c"),
+            ("?", ""),
+        ] {
+            assert!(!glob_matches(pattern, text), "{pattern} {text}");
+        }
+    }
+}

@@ -1,0 +1,494 @@
+//! Copies things from anywhere to anywhere, several at the same time.
+
+use std::fs;
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
+
+use auth::url_encode;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, HeaderValue, Method};
+use indicatif::{ProgressBar, ProgressStyle};
+use s3_types::ChecksumAlgorithm;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use crate::checksum::DEFAULT_ALGORITHM;
+use crate::chunk_stream::{ChunkStream, MIN_CHUNK_LEN, RemoteObject};
+use crate::error::Error;
+use crate::file_attrs::{self, FileAttrs};
+use crate::list::ListEntry;
+use crate::location::{Location, RemotePath, path_to_str};
+use crate::move_source::MoveSource;
+use crate::output::format_size;
+use crate::request::ApiRequest;
+use crate::resume::ResumeFile;
+use crate::save::save_to_file;
+use crate::session::{Resource, Session};
+use crate::tags;
+use crate::upload::{PartOptions, Upload, metadata_headers};
+
+/// How many things are copied at the same time, and how many of them may be large: these have pieces in memory.
+const DEFAULT_CONCURRENCY: usize = 16;
+const LARGE_COPY_CONCURRENCY: usize = 2;
+/// From this length on a server copies in parts of it, so that no request takes long.
+const COPY_PART_LEN: u64 = 128 << 20;
+/// The most that S3 takes by one request.
+pub(crate) const MAX_SINGLE_PUT_LEN: u64 = 5 << 30;
+
+/// How copies are made.
+#[derive(Default)]
+pub(crate) struct CopyOptions {
+    /// What is kept with each, instead of what would be.
+    pub(crate) headers: HeaderMap,
+    /// `name=value&…`, encoded.
+    pub(crate) tags: Option<HeaderValue>,
+    /// Whether what was copied is removed.
+    pub(crate) remove_source: bool,
+    /// Whether files keep mode, owner and times.
+    pub(crate) preserve_attrs: bool,
+    /// Whether no object is made in parts.
+    pub(crate) disable_multipart: bool,
+    pub(crate) parts: PartOptions,
+    /// How many things are copied at the same time, if somebody said.
+    pub(crate) concurrency: Option<NonZeroUsize>,
+    /// Whether only the total is told.
+    pub(crate) summary: bool,
+    /// The sum that was asked for.
+    pub(crate) algorithm: Option<ChecksumAlgorithm>,
+}
+
+impl CopyOptions {
+    /// How an object is made that would have these headers.
+    pub(crate) fn new_upload(
+        &self,
+        session: &Session,
+        to: &RemotePath,
+        mut headers: HeaderMap,
+    ) -> Result<Upload, Error> {
+        headers.extend(self.headers.clone());
+        headers.extend(session.transport.sse.create_headers(to));
+        if let Some(tags) = &self.tags {
+            headers.insert("x-amz-tagging", tags.clone());
+        }
+        Ok(Upload {
+            client: session.client(&to.alias)?,
+            target: to.clone(),
+            headers,
+            algorithm: self.algorithm.unwrap_or(DEFAULT_ALGORITHM),
+            parts: self.parts,
+            progress: None,
+        })
+    }
+}
+
+/// Copies things. Those that fail are told, and the rest goes on.
+pub(crate) struct Copier {
+    session: Arc<Session>,
+    options: CopyOptions,
+    progress: ProgressBar,
+    large_copies: Semaphore,
+    started: Instant,
+    /// All of which is known that it must be copied.
+    total_bytes: AtomicU64,
+    count: AtomicUsize,
+    copied_bytes: AtomicU64,
+    failed: AtomicUsize,
+    /// Whether one failed that was begun.
+    transfer_failed: AtomicBool,
+}
+
+/// Copies that were begun.
+pub(crate) struct CopyQueue {
+    copier: Arc<Copier>,
+    running: JoinSet<()>,
+}
+
+impl CopyQueue {
+    pub(crate) fn new(session: &Arc<Session>, options: CopyOptions) -> Self {
+        let progress = match session.output.shows_progress() {
+            true => ProgressBar::new(0).with_style(progress_style()),
+            false => ProgressBar::hidden(),
+        };
+        let copier = Copier {
+            session: Arc::clone(session),
+            options,
+            progress,
+            large_copies: Semaphore::new(LARGE_COPY_CONCURRENCY),
+            started: Instant::now(),
+            total_bytes: AtomicU64::new(0),
+            count: AtomicUsize::new(0),
+            copied_bytes: AtomicU64::new(0),
+            failed: AtomicUsize::new(0),
+            transfer_failed: AtomicBool::new(false),
+        };
+        Self {
+            copier: Arc::new(copier),
+            running: JoinSet::new(),
+        }
+    }
+
+    /// Begins a copy as soon as there is room for it.
+    pub(crate) async fn add(&mut self, from: Resource, to: Location) {
+        let concurrency = self
+            .copier
+            .options
+            .concurrency
+            .map_or(DEFAULT_CONCURRENCY, NonZeroUsize::get);
+        while self.running.len() >= concurrency {
+            self.running.join_next().await;
+        }
+        let copier = Arc::clone(&self.copier);
+        let len = match &from {
+            Resource::File(_, entry) | Resource::Object(RemoteObject { entry, .. }) => entry.size,
+            Resource::Folder => 0,
+        };
+        copier.total_bytes.fetch_add(len, Relaxed);
+        copier.count.fetch_add(1, Relaxed);
+        copier.progress.inc_length(len);
+        self.running.spawn(async move {
+            if let Err(error) = copier.copy(from, &to, len).await {
+                copier.transfer_failed.store(true, Relaxed);
+                copier.report_failure(&error);
+            }
+        });
+    }
+
+    /// Says that something cannot be copied.
+    pub(crate) fn report_failure(&self, error: &Error) {
+        self.copier.report_failure(error);
+    }
+
+    /// How many were begun, and how large they are.
+    pub(crate) fn totals(&self) -> (usize, u64) {
+        (
+            self.copier.count.load(Relaxed),
+            self.copier.total_bytes.load(Relaxed),
+        )
+    }
+
+    /// Waits for all that were begun. Whether they were made, since this was asked last.
+    pub(crate) async fn drain(&mut self) -> bool {
+        while self.running.join_next().await.is_some() {}
+        !self.copier.transfer_failed.swap(false, Relaxed)
+    }
+
+    /// Waits for all of them. Fails if one did.
+    pub(crate) async fn finish(mut self) -> Result<(), Error> {
+        self.drain().await;
+        let copier = self.copier;
+        copier.progress.finish_and_clear();
+        let (total, copied) = (
+            copier.total_bytes.load(Relaxed),
+            copier.copied_bytes.load(Relaxed),
+        );
+        let nanos = copier.started.elapsed().as_nanos().max(1);
+        let speed = u64::try_from(u128::from(copied) * 1_000_000_000 / nanos).unwrap_or(u64::MAX);
+        let record =
+            json!({ "total": total, "transferred": copied, "duration": nanos, "speed": speed });
+        let line = format!(
+            "Total: {}, Transferred: {}, Speed: {}/s",
+            format_size(total),
+            format_size(copied),
+            format_size(speed)
+        );
+        let failed = copier.failed.load(Relaxed);
+        let summary_expected = copier.options.summary || copier.session.output.json && failed == 0;
+        if copier.count.load(Relaxed) > 0 || summary_expected {
+            copier.session.output.print(record, line)?;
+        }
+        match failed {
+            0 => Ok(()),
+            failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+}
+
+/// A copy in the fields of `mc`, with how many there are so far and how large. A removal has no source.
+pub(crate) fn copy_record(
+    from: &str,
+    to: &Location,
+    len: u64,
+    (count, total): (usize, u64),
+) -> Value {
+    json!({
+        "source": from, "target": to.to_string(), "size": len, "totalCount": count, "totalSize": total, "eventTime": "", "eventType": "",
+    })
+}
+
+fn progress_style() -> ProgressStyle {
+    let template = "{binary_bytes} of {binary_total_bytes} {wide_bar} {percent}% {binary_bytes_per_sec} ETA {eta}";
+    let style = ProgressStyle::with_template(template);
+    style.unwrap_or_else(|_| ProgressStyle::default_bar())
+}
+
+impl Copier {
+    fn report_failure(&self, error: &Error) {
+        self.failed.fetch_add(1, Relaxed);
+        let session = &self.session;
+        self.progress
+            .suspend(|| session.output.print_error(&session.program, error));
+    }
+
+    async fn copy(&self, from: Resource, to: &Location, len: u64) -> Result<(), Error> {
+        if self.options.disable_multipart
+            && len > MAX_SINGLE_PUT_LEN
+            && matches!(to, Location::Remote(_))
+        {
+            return Err(Error::Usage(format!(
+                "`{to}` is too large for --disable-multipart"
+            )));
+        }
+        if let Location::Remote(to) = to {
+            self.options.parts.check_part_count(len, to)?;
+        }
+        let move_source = match self.options.remove_source {
+            true => Some(MoveSource::prepare(&self.session, &from, to).await?),
+            false => None,
+        };
+        let _permit = match len > MIN_CHUNK_LEN {
+            true => self.large_copies.acquire().await.ok(),
+            false => None,
+        };
+        let source = match from {
+            Resource::File(path, entry) => {
+                self.copy_file(&path, &entry, to).await?;
+                Location::Local(path)
+            }
+            Resource::Object(object) => {
+                let remote = object.remote.clone();
+                self.copy_object(object, to).await?;
+                Location::Remote(remote)
+            }
+            Resource::Folder => return Ok(()),
+        };
+        if let Some(move_source) = move_source {
+            move_source.remove().await?;
+        }
+        self.copied_bytes.fetch_add(len, Relaxed);
+        let (total, count) = (self.total_bytes.load(Relaxed), self.count.load(Relaxed));
+        let from = match &source {
+            Location::Local(_) => self.session.url(&source)?,
+            Location::Remote(remote) => remote.to_string(),
+        };
+        let record = copy_record(&from, to, len, (count, total));
+        match self.session.output.shows_progress() || self.options.summary {
+            true => Ok(()),
+            false => self
+                .session
+                .output
+                .print(record, format!("`{source}` -> `{to}`")),
+        }
+    }
+
+    async fn copy_file(&self, path: &Path, entry: &ListEntry, to: &Location) -> Result<(), Error> {
+        let stream = ChunkStream::from_file(path, 0..entry.size)?;
+        let attrs = match self.options.preserve_attrs {
+            true => FileAttrs::from_file(path)?,
+            false => FileAttrs::default(),
+        };
+        let remote = match to {
+            Location::Local(to) => {
+                return save_to_file(stream, to, &attrs, self.options.remove_source).await;
+            }
+            Location::Remote(remote) => remote,
+        };
+        let mime = mime_guess::from_path(path).first_or_octet_stream();
+        let mut headers = HeaderMap::new();
+        if let Ok(mime) = HeaderValue::from_str(mime.as_ref()) {
+            headers.insert("content-type", mime);
+        }
+        let mut upload = self.new_upload(remote, headers)?;
+        // What was begun in another manner, or with another key, is another upload.
+        let options = format!(
+            "{:?}",
+            (
+                &upload.headers,
+                upload.algorithm,
+                self.options.preserve_attrs
+            )
+        );
+        if self.options.preserve_attrs {
+            upload
+                .headers
+                .insert(file_attrs::HEADER, header_value(&attrs.0)?);
+        }
+        if self.options.disable_multipart {
+            return upload.run_single_put(stream).await;
+        }
+        let resume_file = || {
+            let path = fs::canonicalize(path).ok()?;
+            let modified = entry.modified.as_millis().to_string();
+            let identity = [
+                upload.client.url(),
+                remote.to_string(),
+                path_to_str(&path).ok()?.to_owned(),
+                entry.size.to_string(),
+                modified,
+                options,
+            ];
+            ResumeFile::open(
+                self.session.config.directory(),
+                &identity.each_ref().map(String::as_str),
+            )
+        };
+        let resume_file = if entry.size > MIN_CHUNK_LEN {
+            resume_file()
+        } else {
+            None
+        };
+        upload.run(stream, resume_file).await
+    }
+
+    fn new_upload(&self, to: &RemotePath, headers: HeaderMap) -> Result<Upload, Error> {
+        let mut upload = self.options.new_upload(&self.session, to, headers)?;
+        upload.progress = Some(self.progress.clone());
+        Ok(upload)
+    }
+
+    async fn copy_object(&self, object: RemoteObject, to: &Location) -> Result<(), Error> {
+        let remote = match to {
+            Location::Local(to) => {
+                let attrs = match self.options.preserve_attrs {
+                    true => FileAttrs::from_object(object.clone()).await?,
+                    false => FileAttrs::default(),
+                };
+                let stream = object.download(Some(self.progress.clone())).await?;
+                return save_to_file(stream, to, &attrs, self.options.remove_source).await;
+            }
+            Location::Remote(remote) => remote,
+        };
+        let same_alias = object.remote.alias == remote.alias;
+        let no_overrides = self.options.headers.is_empty()
+            && self.options.tags.is_none()
+            && self.options.algorithm.is_none();
+        if same_alias {
+            self.progress.inc(object.entry.size);
+        }
+        if same_alias && no_overrides && object.entry.size <= COPY_PART_LEN {
+            return copy_in_one_request(&object, &self.new_upload(remote, HeaderMap::new())?).await;
+        }
+        let object = object.with_metadata().await?;
+        let head = object.head.as_ref();
+        let mut headers = head
+            .map(|head| metadata_headers(&head.headers))
+            .unwrap_or_default();
+        let has_tags =
+            head.is_some_and(|head| !matches!(head.header("x-amz-tagging-count"), "" | "0"));
+        if has_tags && self.options.tags.is_none() {
+            let tags =
+                tags::read(&object.client, &object.remote, object.version.as_deref()).await?;
+            headers.insert("x-amz-tagging", tags::header(&tags)?);
+        }
+        let mut upload = self.new_upload(remote, headers)?;
+        if !same_alias {
+            let stream = object.download(None).await?;
+            return match self.options.disable_multipart {
+                true => upload.run_single_put(stream).await,
+                false => upload.run(stream, None).await,
+            };
+        }
+        if object.entry.size > COPY_PART_LEN && !self.options.disable_multipart {
+            return match copy_in_parts(&object, &upload, Some(upload.algorithm)).await {
+                // MinIO sums no parts that it copies.
+                Err(error)
+                    if error.code() == "InvalidArgument" && self.options.algorithm.is_none() =>
+                {
+                    copy_in_parts(&object, &upload, None).await
+                }
+                result => result,
+            };
+        }
+        if let Some(algorithm) = self.options.algorithm {
+            upload.headers.insert(
+                "x-amz-checksum-algorithm",
+                header_value(algorithm.as_str())?,
+            );
+        }
+        for directive in ["x-amz-metadata-directive", "x-amz-tagging-directive"] {
+            upload
+                .headers
+                .insert(directive, HeaderValue::from_static("REPLACE"));
+        }
+        copy_in_one_request(&object, &upload).await
+    }
+}
+
+/// What a server is told of an object that it is to copy.
+fn copy_source_headers(object: &RemoteObject) -> Result<HeaderMap, Error> {
+    let from = &object.remote;
+    let key: Vec<String> = from.key.split('/').map(url_encode).collect();
+    let mut source = format!("/{}/{}", from.bucket, key.join("/"));
+    if let Some(version) = &object.version {
+        source.push_str("?versionId=");
+        source.push_str(&url_encode(version));
+    }
+    let mut headers = object.client.transport.sse.copy_source_headers(from);
+    headers.insert("x-amz-copy-source", header_value(&source)?);
+    let etag = format!("\"{}\"", object.entry.etag);
+    headers.insert("x-amz-copy-source-if-match", header_value(&etag)?);
+    Ok(headers)
+}
+
+fn header_value(text: &str) -> Result<HeaderValue, Error> {
+    HeaderValue::from_str(text).map_err(|_| Error::InvalidResponse(text.to_owned()))
+}
+
+/// Has a server copy what it has.
+async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<(), Error> {
+    let request = ApiRequest::new(Method::PUT, &upload.target.bucket, &upload.target.key);
+    let request = request
+        .headers(&upload.headers)
+        .headers(&copy_source_headers(object)?);
+    // The answer to a long one begins before it is done.
+    upload
+        .client
+        .send(&request)
+        .await?
+        .parse_xml("CopyObjectResult")
+        .map(drop)
+}
+
+/// The same for what is large.
+async fn copy_in_parts(
+    object: &RemoteObject,
+    upload: &Upload,
+    algorithm: Option<ChecksumAlgorithm>,
+) -> Result<(), Error> {
+    let (headers, len) = (copy_source_headers(object)?, object.entry.size);
+    let upload_id = upload.initiate(algorithm).await?;
+    let part = |(number, from): (u32, u64)| {
+        let (upload_id, to, mut headers) =
+            (&upload_id, len.min(from + part_len(len)), headers.clone());
+        async move {
+            headers.insert(
+                "x-amz-copy-source-range",
+                header_value(&format!("bytes={from}-{}", to - 1))?,
+            );
+            upload
+                .copy_part(upload_id, (number, to - from), &headers)
+                .await
+        }
+    };
+    let starts = (1..).zip((0..len.div_ceil(part_len(len))).map(|number| number * part_len(len)));
+    let parts: Result<Vec<_>, Error> = stream::iter(starts)
+        .map(part)
+        .buffered(LARGE_COPY_CONCURRENCY)
+        .try_collect()
+        .await;
+    let result = match parts {
+        Ok(parts) => upload.complete(&upload_id, &parts).await,
+        Err(error) => Err(error),
+    };
+    if result.is_err() {
+        upload.abort(&upload_id).await;
+    }
+    result
+}
+
+fn part_len(len: u64) -> u64 {
+    COPY_PART_LEN.max(len.div_ceil(10_000))
+}

@@ -1,0 +1,121 @@
+//! Removes objects, a thousand by one request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::Method;
+use s3_types::Document;
+
+use crate::error::{ApiError, Error};
+use crate::location::RemotePath;
+use crate::request::{ApiRequest, child_text};
+use crate::s3_client::S3Client;
+
+/// The most objects of one request.
+const MAX_BATCH_LEN: usize = 1000;
+
+/// What was, or was not, removed.
+pub(crate) struct DeleteOutcome {
+    pub(crate) object: RemotePath,
+    pub(crate) version: Option<String>,
+    /// The version of the delete marker that was made, if one was.
+    pub(crate) result: Result<Option<String>, Error>,
+}
+
+/// Objects of one bucket that are to be removed.
+pub(crate) struct BatchDeleter {
+    client: Arc<S3Client>,
+    bucket: RemotePath,
+    batch: Vec<(String, Option<String>)>,
+}
+
+impl BatchDeleter {
+    pub(crate) fn new(client: Arc<S3Client>, path: &RemotePath) -> Self {
+        let bucket = RemotePath {
+            key: String::new(),
+            ..path.clone()
+        };
+        Self {
+            client,
+            bucket,
+            batch: Vec::new(),
+        }
+    }
+
+    /// Adds one, and removes all that wait if they are enough. What became of them is the answer.
+    pub(crate) async fn add(
+        &mut self,
+        key: String,
+        version: Option<String>,
+    ) -> Result<Vec<DeleteOutcome>, Error> {
+        self.batch.push((key, version));
+        match self.batch.len() < MAX_BATCH_LEN {
+            true => Ok(Vec::new()),
+            false => self.flush().await,
+        }
+    }
+
+    /// Removes those that wait.
+    pub(crate) async fn flush(&mut self) -> Result<Vec<DeleteOutcome>, Error> {
+        let batch = std::mem::take(&mut self.batch);
+        if batch.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut document = Document::new("Delete");
+        for (key, version) in &batch {
+            document.element("Object", |document| {
+                document.text("Key", key);
+                document.optional("VersionId", version.as_deref());
+            });
+        }
+        let request = ApiRequest::new(Method::POST, &self.bucket.bucket, "").query("delete", "");
+        let response = self
+            .client
+            .send(&request.body(document.finish()).with_content_md5())
+            .await?
+            .parse_xml("DeleteResult")?;
+        let find_error = |key: &str, version: Option<&str>| {
+            let errors = response
+                .children
+                .iter()
+                .filter(|child| child.name == "Error");
+            let mut key_errors = errors.filter(|error| child_text(error, "Key") == key);
+            key_errors.find(|error| child_text(error, "VersionId") == version.unwrap_or_default())
+        };
+        let deleted = response
+            .children
+            .iter()
+            .filter(|child| child.name == "Deleted");
+        let markers: BTreeMap<&str, &str> = deleted
+            .map(|element| {
+                (
+                    child_text(element, "Key"),
+                    child_text(element, "DeleteMarkerVersionId"),
+                )
+            })
+            .collect();
+        let outcomes = batch.into_iter().map(|(key, version)| {
+            let object = self.bucket.join(&key);
+            let result = match find_error(&key, version.as_deref()) {
+                None => {
+                    let marker = markers
+                        .get(key.as_str())
+                        .filter(|id| version.is_none() && !id.is_empty());
+                    Ok(marker.map(|id| (*id).to_owned()))
+                }
+                Some(error) => Err(Error::Api(Box::new(ApiError {
+                    resource: object.to_string(),
+                    code: child_text(error, "Code").to_owned(),
+                    message: child_text(error, "Message").to_owned(),
+                    ..ApiError::default()
+                }))),
+            };
+            DeleteOutcome {
+                object,
+                version,
+                result,
+            }
+        });
+        Ok(outcomes.collect())
+    }
+}

@@ -1,0 +1,62 @@
+//! An answer that goes on and on, line by line.
+
+use bytes::BytesMut;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::s3_client::root_cause;
+
+/// The longest line that is read.
+const MAX_LINE_LEN: usize = 16 << 20;
+
+/// Documents of JSON, each on a line of its own.
+pub(crate) struct JsonLines {
+    url: String,
+    body: Incoming,
+    buffer: BytesMut,
+}
+
+impl JsonLines {
+    pub(crate) fn new(url: String, body: Incoming) -> Self {
+        Self {
+            url,
+            body,
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// The next one; `None` if the server has ended.
+    pub(crate) async fn next(&mut self) -> Result<Option<Value>, Error> {
+        loop {
+            while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line = self.buffer.split_to(end + 1);
+                // Blanks are signs of life.
+                if !line.trim_ascii().is_empty() {
+                    let line = serde_json::from_slice(&line);
+                    return line
+                        .map(Some)
+                        .map_err(|_| Error::InvalidResponse(self.url.clone()));
+                }
+            }
+            if self.buffer.len() > MAX_LINE_LEN {
+                return Err(Error::InvalidResponse(self.url.clone()));
+            }
+            match self.body.frame().await {
+                None => return Ok(None),
+                Some(Ok(frame)) => {
+                    if let Ok(data) = frame.into_data() {
+                        self.buffer.extend_from_slice(&data);
+                    }
+                }
+                Some(Err(error)) => {
+                    return Err(Error::Unreachable {
+                        url: self.url.clone(),
+                        reason: root_cause(&error),
+                    });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! What a path on the command line names: something on a server, or a file.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::error::Error;
+
+/// Somewhere on a server. Without a key: a bucket; without a bucket: the server itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RemotePath {
+    pub(crate) alias: String,
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+}
+
+/// What a path names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Location {
+    Remote(RemotePath),
+    Local(PathBuf),
+}
+
+impl Location {
+    /// `alias/bucket/key`, if there is such an alias; else a file. A file whose first directory is called
+    /// like an alias is written with `./`.
+    pub(crate) fn parse(text: &str, is_alias: impl Fn(&str) -> bool) -> Self {
+        let (alias, rest) = text.split_once('/').unwrap_or((text, ""));
+        if !is_alias(alias) {
+            return Self::Local(PathBuf::from(text));
+        }
+        let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
+        Self::Remote(RemotePath {
+            alias: alias.to_owned(),
+            bucket: bucket.to_owned(),
+            key: key.to_owned(),
+        })
+    }
+
+    /// Whether it is written as a folder.
+    pub(crate) fn ends_with_slash(&self) -> bool {
+        match self {
+            Self::Remote(remote) => remote.key.is_empty() || remote.key.ends_with('/'),
+            Self::Local(path) => path.to_string_lossy().ends_with('/'),
+        }
+    }
+
+    /// The same, written as a folder.
+    pub(crate) fn as_folder(&self) -> Self {
+        match self {
+            Self::Remote(remote) => Self::Remote(remote.join("")),
+            Self::Local(path) => Self::Local(path.join("")),
+        }
+    }
+
+    /// Fails for a file of its list that lies behind a link: these are followed to read, and not to remove.
+    pub(crate) fn check_not_under_symlink(&self, name: &str) -> Result<(), Error> {
+        let Self::Local(root) = self else {
+            return Ok(());
+        };
+        let mut folders = name
+            .match_indices('/')
+            .filter_map(|(end, _)| name.get(..end));
+        match folders.any(|folder| root.join(folder).is_symlink()) {
+            true => Err(Error::Usage(format!(
+                "`{}` lies behind a link, and stays",
+                root.join(name).display()
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Where something of another folder's list is copied to. The object that stands for that folder itself has no name, and no
+    /// place in a directory or at the top of a bucket.
+    pub(crate) fn target_for(&self, name: &str) -> Result<Option<Self>, Error> {
+        let has_key = matches!(self, Self::Remote(remote) if !remote.key.is_empty());
+        (has_key || !name.is_empty())
+            .then(|| self.join(name))
+            .transpose()
+    }
+
+    /// Something below it. Fails for a key that would be a file elsewhere: whoever fills a bucket chooses its keys.
+    pub(crate) fn join(&self, name: &str) -> Result<Self, Error> {
+        match self {
+            Self::Remote(remote) => Ok(Self::Remote(remote.join(name))),
+            Self::Local(path) => {
+                let is_unsafe = |part: &str| matches!(part, "" | "." | "..");
+                match name
+                    .strip_suffix('/')
+                    .unwrap_or(name)
+                    .split('/')
+                    .any(is_unsafe)
+                {
+                    true => Err(Error::Usage(format!(
+                        "`{name}` cannot be a file below `{}`",
+                        path.display()
+                    ))),
+                    false => Ok(Self::Local(path.join(name))),
+                }
+            }
+        }
+    }
+}
+
+impl RemotePath {
+    /// Something below it. `name` has slashes, and none in front.
+    pub(crate) fn join(&self, name: &str) -> Self {
+        let (bucket, key) = match (self.bucket.as_str(), self.key.as_str()) {
+            ("", _) => {
+                let (bucket, key) = name.split_once('/').unwrap_or((name, ""));
+                (bucket.to_owned(), key.to_owned())
+            }
+            (bucket, "") => (bucket.to_owned(), name.to_owned()),
+            (bucket, folder) if folder.ends_with('/') => {
+                (bucket.to_owned(), format!("{folder}{name}"))
+            }
+            (bucket, folder) => (bucket.to_owned(), format!("{folder}/{name}")),
+        };
+        Self {
+            alias: self.alias.clone(),
+            bucket,
+            key,
+        }
+    }
+
+    /// Fails if it is a server, and no bucket of one.
+    pub(crate) fn require_bucket(&self) -> Result<(), Error> {
+        match self.bucket.is_empty() {
+            true => Err(Error::Usage(format!(
+                "`{self}` names no bucket: write {}/BUCKET",
+                self.alias
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for RemotePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.alias)?;
+        for part in [&self.bucket, &self.key] {
+            if !part.is_empty() {
+                write!(f, "/{part}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Remote(remote) => remote.fmt(f),
+            Self::Local(path) => path.display().fmt(f),
+        }
+    }
+}
+
+/// The last part of a path, also of a folder's.
+pub(crate) fn base_name(path: &str) -> &str {
+    let path = path.trim_end_matches('/');
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+/// The name of a file, which keys can have only if it is UTF-8.
+pub(crate) fn path_to_str(path: &Path) -> Result<&str, Error> {
+    path.to_str().ok_or_else(|| {
+        let display = path.display();
+        Error::Usage(format!(
+            "`{display}` is not UTF-8, which every key is: rename it"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Location {
+        Location::parse(text, |name| name == "play")
+    }
+
+    fn remote(bucket: &str, key: &str) -> Location {
+        Location::Remote(RemotePath {
+            alias: "play".to_owned(),
+            bucket: bucket.to_owned(),
+            key: key.to_owned(),
+        })
+    }
+
+    #[test]
+    fn path_is_remote_when_it_starts_with_alias() {
+        let table = [
+            ("play", remote("", "")),
+            ("play/", remote("", "")),
+            ("play/b", remote("b", "")),
+            ("play/b/", remote("b", "")),
+            ("play/b/a//c/", remote("b", "a//c/")),
+            ("play/b//a", remote("b", "/a")),
+        ];
+        for (text, location) in table {
+            assert_eq!(parse(text), location, "{text}");
+        }
+        for text in ["/play/b", "./play/b", "player/b", "Play", ".", "../x"] {
+            assert_eq!(parse(text), Location::Local(PathBuf::from(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn join_rejects_path_traversal() {
+        for key in [
+            "/etc/passwd",
+            "../x",
+            "a/../../x",
+            "a/./b",
+            "a//b",
+            "..",
+            "//",
+        ] {
+            assert!(parse("/tmp").join(key).is_err(), "{key}");
+            assert!(parse("play/b").join(key).is_ok(), "{key}");
+        }
+        assert!(parse("/tmp").join("a/..b/c/").is_ok());
+    }
+
+    #[test]
+    fn join_treats_base_as_folder() {
+        for (text, joined) in [
+            ("play", "play/x/y"),
+            ("play/b", "play/b/x/y"),
+            ("play/b/f", "play/b/f/x/y"),
+            ("play/b/f/", "play/b/f/x/y"),
+            ("/tmp", "/tmp/x/y"),
+        ] {
+            assert_eq!(parse(text).join("x/y").unwrap().to_string(), joined);
+        }
+        assert_eq!(parse("play").join("x/y").unwrap(), remote("x", "y"));
+        for (path, name) in [("a/b/", "b"), ("a", "a"), ("/", ""), ("a/b.c", "b.c")] {
+            assert_eq!(base_name(path), name);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What makes a copy a move: its source goes, but only if that is what was copied, and is not the copy.
+
+use std::fs;
+use std::time::Duration;
+
+use http::{HeaderValue, Method};
+use s3_types::parse_http_date;
+use tokio::time::sleep;
+use types::Timestamp;
+
+use crate::chunk_stream::RemoteObject;
+use crate::error::Error;
+use crate::list::ListEntry;
+use crate::location::Location;
+use crate::request::ApiRequest;
+use crate::s3_client::now;
+use crate::session::{Resource, Session};
+
+/// Servers tell the time of an object by the second: one that is written so much later has another.
+const MTIME_RESOLUTION_MS: u64 = 1000;
+/// No server takes signatures of a clock that is further off.
+const MAX_CLOCK_SKEW_MS: u64 = 900_000;
+
+/// The source of a move, as it was before it was copied.
+pub(crate) struct MoveSource {
+    resource: Resource,
+    /// Whether the target has the same bucket and key: two aliases may be one server, or nodes of one cluster.
+    may_be_target: bool,
+}
+
+impl MoveSource {
+    /// Fails if the copy would be what the move removes.
+    pub(crate) async fn prepare(
+        session: &Session,
+        from: &Resource,
+        to: &Location,
+    ) -> Result<Self, Error> {
+        let mut may_be_target = false;
+        let is_target = match (from, to) {
+            (Resource::File(from, _), Location::Local(to)) => fs::canonicalize(to)
+                .is_ok_and(|to| fs::canonicalize(from).is_ok_and(|from| from == to)),
+            (Resource::Object(from), Location::Remote(to)) => {
+                may_be_target = (&from.remote.bucket, &from.remote.key) == (&to.bucket, &to.key);
+                may_be_target && from.client.url() == session.client(&to.alias)?.url()
+            }
+            _ => false,
+        };
+        if is_target {
+            return Err(Error::Usage(format!(
+                "`{to}` cannot be moved onto itself; use cp"
+            )));
+        }
+        if let (Resource::Object(from), true) = (from, may_be_target) {
+            wait_for_mtime_tick(from).await?;
+        }
+        let resource = from.clone();
+        Ok(Self {
+            resource,
+            may_be_target,
+        })
+    }
+
+    /// Removes it, unless it has changed.
+    pub(crate) async fn remove(self) -> Result<(), Error> {
+        match self.resource {
+            Resource::File(path, entry) => {
+                let metadata = fs::metadata(&path).map_err(Error::file(&path))?;
+                if ListEntry::from_file(entry.name.clone(), &metadata) != entry {
+                    return Err(source_changed(&Location::Local(path)));
+                }
+                fs::remove_file(&path).map_err(Error::file(&path))
+            }
+            Resource::Object(object) => remove_object(object, self.may_be_target).await,
+            Resource::Folder => Ok(()),
+        }
+    }
+}
+
+/// Waits until the object would have another time if it were written again, by the clock of its server.
+async fn wait_for_mtime_tick(object: &RemoteObject) -> Result<(), Error> {
+    let age_ms = |now: Timestamp| {
+        now.as_millis()
+            .saturating_sub(object.entry.modified.as_millis())
+    };
+    if age_ms(now()) > MAX_CLOCK_SKEW_MS + MTIME_RESOLUTION_MS {
+        return Ok(());
+    }
+    let head = object.clone().with_metadata().await?.head;
+    let server_time = head.and_then(|head| parse_http_date(head.header("date")));
+    sleep(Duration::from_millis(
+        MTIME_RESOLUTION_MS.saturating_sub(server_time.map_or(0, age_ms)),
+    ))
+    .await;
+    Ok(())
+}
+
+async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), Error> {
+    let RemoteObject {
+        client,
+        remote,
+        entry,
+        ..
+    } = object;
+    if may_be_target {
+        let current = RemoteObject::stat(client.clone(), remote.clone(), None).await?;
+        if current.entry.modified.as_secs() != entry.modified.as_secs() {
+            return Err(source_changed(&Location::Remote(remote)));
+        }
+    }
+    let delete = || ApiRequest::new(Method::DELETE, &remote.bucket, &remote.key);
+    let etag = HeaderValue::try_from(format!("\"{}\"", entry.etag));
+    let etag = etag.map_err(|_| Error::InvalidResponse(remote.to_string()))?;
+    match client.send(&delete().header("if-match", etag)).await {
+        Err(error) if error.code() == "PreconditionFailed" => {
+            Err(source_changed(&Location::Remote(remote)))
+        }
+        Err(error) if error.code() == "NotImplemented" => client.send(&delete()).await.map(drop),
+        // The answer to an earlier try was lost.
+        Err(error) if error.code() == "NoSuchKey" => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+fn source_changed(source: &Location) -> Error {
+    Error::Usage(format!("`{source}` changed while it was copied, and stays"))
+}

@@ -1,0 +1,130 @@
+//! What is printed: lines for people, or JSON for programs.
+
+use std::fmt::Display;
+use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
+
+use serde_json::Value;
+use types::Timestamp;
+
+use crate::error::Error;
+
+/// For whom it is printed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Output {
+    /// For programs.
+    pub(crate) json: bool,
+    /// Nobody wants to see how far it is.
+    pub(crate) quiet: bool,
+    /// No colors, wherever it is printed.
+    pub(crate) no_color: bool,
+    /// What is printed only tells of work, which goes on when nobody reads any more.
+    pub(crate) ignore_broken_pipe: bool,
+}
+
+impl Output {
+    /// Prints one thing: `record` for programs, in the fields of `mc`, or `line` for people.
+    pub(crate) fn print(self, mut record: Value, line: impl Display) -> Result<(), Error> {
+        if !self.json {
+            return self.print_line(line);
+        }
+        if let Some(fields) = record.as_object_mut() {
+            fields.entry("status").or_insert_with(|| "success".into());
+        }
+        self.print_line(record)
+    }
+
+    /// Prints what is the same for all.
+    pub(crate) fn print_line(self, line: impl Display) -> Result<(), Error> {
+        match writeln!(stdout().lock(), "{line}") {
+            Err(error) if self.ignore_broken_pipe && error.kind() == ErrorKind::BrokenPipe => {
+                Ok(())
+            }
+            written => Ok(written?),
+        }
+    }
+
+    /// Says that something failed, while the rest goes on.
+    pub(crate) fn print_error(self, program: &str, error: &Error) {
+        // Nobody is left to tell if this fails.
+        let _ = match self.json {
+            true => writeln!(stdout(), "{}", error.to_json()),
+            false => writeln!(stderr(), "{program}: <ERROR> {}", error.to_line()),
+        };
+    }
+
+    /// Prints a warning to standard error, which leaves `--json` output intact.
+    pub(crate) fn print_warning(program: &str, message: &str) {
+        // A closed standard error must not fail the command.
+        let _ = writeln!(stderr(), "{program}: <WARNING> {message}");
+    }
+
+    /// Whether somebody watches who wants to see how far it is.
+    pub(crate) fn shows_progress(self) -> bool {
+        !self.json && !self.quiet && stderr().is_terminal()
+    }
+
+    /// Something that people look for in a line.
+    pub(crate) fn bold(self, text: impl Display) -> String {
+        match !self.no_color && !self.json && stdout().is_terminal() {
+            true => format!("\x1b[1m{text}\x1b[0m"),
+            false => text.to_string(),
+        }
+    }
+}
+
+/// `825KiB`: at most four digits, of which one may be behind the point.
+pub fn format_size(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    if bytes < 1024 {
+        return format!("{bytes}B");
+    }
+    // Tenths, so that no rounding of floats shows.
+    let mut tenths = u128::from(bytes) * 10;
+    let mut unit = "B";
+    for next in UNITS {
+        if tenths < 10_235 {
+            break;
+        }
+        tenths = (tenths + 512) / 1024;
+        unit = next;
+    }
+    match (tenths / 10, tenths % 10) {
+        (whole, fraction) if whole < 10 && fraction > 0 => format!("{whole}.{fraction}{unit}"),
+        (whole, fraction) => format!("{}{unit}", whole + fraction / 5),
+    }
+}
+
+/// `2026-12-18 17:03:14 UTC`.
+pub(crate) fn format_time(timestamp: Timestamp) -> String {
+    let text = s3_types::iso8601(timestamp);
+    let (date, time) = text.split_once('T').unwrap_or((&text, ""));
+    format!("{date} {} UTC", time.get(..8).unwrap_or(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_sizes_in_binary_units() {
+        let table = [
+            (0, "0B"),
+            (1023, "1023B"),
+            (1024, "1KiB"),
+            (1536, "1.5KiB"),
+            (844_800, "825KiB"),
+            (20 << 20, "20MiB"),
+            ((1 << 30) - 1, "1GiB"),
+            (u64::MAX, "16EiB"),
+        ];
+        for (bytes, text) in table {
+            assert_eq!(format_size(bytes), text, "{bytes}");
+        }
+    }
+
+    #[test]
+    fn formats_times_truncated_to_seconds() {
+        let timestamp = Timestamp::from_millis(1_255_369_830_999);
+        assert_eq!(format_time(timestamp), "2009-10-12 17:50:30 UTC");
+    }
+}

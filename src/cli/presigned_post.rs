@@ -1,0 +1,76 @@
+//! A form by which somebody without keys makes objects. Unlike a link, it can leave a part of the key open.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use s3_types::iso8601;
+use serde_json::{Value, json};
+use types::Timestamp;
+
+use crate::config::Alias;
+use crate::error::Error;
+use crate::location::RemotePath;
+use crate::s3_client::{S3Client, now};
+
+/// What a form allows.
+pub(crate) struct PresignedPost<'a> {
+    pub(crate) target: &'a RemotePath,
+    pub(crate) key_match: KeyMatch,
+    pub(crate) content_type: Option<&'a str>,
+    pub(crate) lifetime: Duration,
+}
+
+/// Which keys it is for.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyMatch {
+    Exact,
+    /// All that begin so.
+    Prefix,
+}
+
+impl PresignedPost<'_> {
+    /// A command of the shell that sends it, with `<FILE>` and perhaps `<NAME>` to be filled in.
+    pub(crate) async fn curl_command(
+        &self,
+        client: &S3Client,
+        alias: &Alias,
+    ) -> Result<String, Error> {
+        client.require_secret()?;
+        let (RemotePath { bucket, key, .. }, now) = (self.target, now());
+        let region = client.find_region(bucket).await?;
+        let mut fields = vec![
+            ("bucket", bucket.clone()),
+            ("x-amz-security-token", alias.session_token.clone()),
+            (
+                "Content-Type",
+                self.content_type.unwrap_or_default().to_owned(),
+            ),
+        ];
+        fields.retain(|(_, value)| !value.is_empty());
+        let (operator, key_suffix) = match self.key_match {
+            KeyMatch::Exact => ("eq", ""),
+            KeyMatch::Prefix => ("starts-with", "<NAME>"),
+        };
+        let expires = Timestamp::from_millis((now.as_secs() + self.lifetime.as_secs()) * 1000);
+        let policy = |signed: &[(&'static str, String)]| {
+            let exact = |(name, value): &(&str, String)| json!(["eq", format!("${name}"), value]);
+            let conditions = fields.iter().chain(signed).map(exact);
+            let conditions: Value = conditions.chain([json!([operator, "$key", key])]).collect();
+            let policy = json!({ "expiration": iso8601(expires), "conditions": conditions });
+            STANDARD.encode(policy.to_string())
+        };
+        let signed = client.sign_with(&region, |signer| signer.sign_form(now, policy));
+        fields.extend(signed.into_iter().flatten());
+        fields.push(("key", key.clone()));
+        // With -F, curl would take a value that begins with @ for the name of a file.
+        let field = |(name, value): &(&str, String)| {
+            format!(" --form-string {name}='{}'", value.replace('\'', r"'\''"))
+        };
+        let fields: String = fields.iter().map(field).collect();
+        Ok(format!(
+            "curl --fail {}{fields}{key_suffix} -F file=@<FILE>",
+            client.object_url(bucket, "")
+        ))
+    }
+}

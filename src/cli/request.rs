@@ -1,0 +1,332 @@
+//! One request, and the answer to it.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use auth::{PayloadHash, url_encode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use hyper::body::{Body, Frame, SizeHint};
+use indicatif::ProgressBar;
+use md5::{Digest, Md5};
+use s3_types::Element;
+use tokio::time::Sleep;
+
+use crate::error::{ApiError, Error};
+use crate::rate_limit::RateLimiter;
+
+/// What a server is asked. It can be sent again.
+#[derive(Clone)]
+pub(crate) struct ApiRequest {
+    pub(crate) method: Method,
+    pub(crate) bucket: String,
+    /// Without a bucket: a path of the server's own.
+    pub(crate) key: String,
+    /// Encoded.
+    pub(crate) query: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+    /// What is known of the body already; else it is summed when it is sent.
+    pub(crate) payload_hash: Option<PayloadHash>,
+    /// Sees the body go, or that of the answer come.
+    pub(crate) progress: Option<ProgressBar>,
+}
+
+impl ApiRequest {
+    /// About a bucket, or an object in it.
+    pub(crate) fn new(method: Method, bucket: &str, key: &str) -> Self {
+        Self {
+            method,
+            bucket: bucket.to_owned(),
+            key: key.to_owned(),
+            query: String::new(),
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            payload_hash: None,
+            progress: None,
+        }
+    }
+
+    /// About the server itself.
+    pub(crate) fn service(method: Method, path: &str) -> Self {
+        Self::new(method, "", path)
+    }
+
+    /// Adds a parameter.
+    pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
+        if !self.query.is_empty() {
+            self.query.push('&');
+        }
+        self.query.push_str(&url_encode(name));
+        self.query.push('=');
+        self.query.push_str(&url_encode(value));
+        self
+    }
+
+    /// Adds a header of which is known that it can be one.
+    pub(crate) fn header(mut self, name: &'static str, value: HeaderValue) -> Self {
+        self.headers.insert(HeaderName::from_static(name), value);
+        self
+    }
+
+    /// Adds headers.
+    pub(crate) fn headers(mut self, headers: &HeaderMap) -> Self {
+        self.headers.extend(headers.clone());
+        self
+    }
+
+    pub(crate) fn body(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
+        self
+    }
+
+    /// Adds a sum of the body, which AWS wants of some documents.
+    pub(crate) fn with_content_md5(self) -> Self {
+        let md5 = STANDARD.encode(Md5::digest(&self.body));
+        match HeaderValue::from_str(&md5) {
+            Ok(md5) => self.header("content-md5", md5),
+            Err(_) => self,
+        }
+    }
+
+    /// The path with every byte encoded that must be; a slash in a key is one in the path.
+    pub(crate) fn path(&self, with_bucket: bool) -> String {
+        let mut path = String::from("/");
+        if with_bucket && !self.bucket.is_empty() {
+            path.push_str(&url_encode(&self.bucket));
+            path.push('/');
+        }
+        for (index, segment) in self.key.split('/').enumerate() {
+            if index > 0 {
+                path.push('/');
+            }
+            path.push_str(&url_encode(segment));
+        }
+        path
+    }
+}
+
+/// An answer, all of it.
+pub(crate) struct ApiResponse {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+}
+
+impl ApiResponse {
+    /// A header's value; empty if there is none.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        let value = self.headers.get(name);
+        value
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+    }
+
+    /// The document, which has this root.
+    pub(crate) fn parse_xml(&self, root: &str) -> Result<Element, Error> {
+        Element::parse(&self.body, root, MAX_XML_LEN)
+            .map_err(|_| Error::InvalidResponse(root.to_owned()))
+    }
+
+    /// Why it is no success; `None` if it is one. What takes long may begin to answer before it fails.
+    pub(crate) fn to_error(&self, method: &Method, resource: &str) -> Option<ApiError> {
+        if self.status.is_success() && matches!(*method, Method::GET | Method::HEAD) {
+            return None;
+        }
+        let element = Element::parse(&self.body, "Error", MAX_XML_LEN);
+        let json = || serde_json::from_slice::<serde_json::Value>(&self.body).unwrap_or_default();
+        let region = Some(self.header("x-amz-bucket-region")).filter(|region| !region.is_empty());
+        let mut api_error = ApiError {
+            resource: resource.to_owned(),
+            status: self.status.as_u16(),
+            region: region.map(str::to_owned),
+            ..ApiError::default()
+        };
+        match element {
+            Ok(error) => {
+                child_text(&error, "Code").clone_into(&mut api_error.code);
+                child_text(&error, "Message").clone_into(&mut api_error.message);
+                let region = Some(child_text(&error, "Region")).filter(|region| !region.is_empty());
+                api_error.region = region.map(str::to_owned).or(api_error.region);
+            }
+            Err(_) if self.status.is_success() => return None,
+            Err(_) => {
+                let json = json();
+                let field = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
+                (api_error.code, api_error.message) = (field("Code"), field("Message"));
+            }
+        }
+        if api_error.code.is_empty() {
+            // An answer to HEAD has no body to say more.
+            let reason = self.status.canonical_reason().unwrap_or("Unknown");
+            api_error.code = reason.replace(' ', "");
+            api_error.message = match self.status {
+                StatusCode::NOT_FOUND => "It does not exist".to_owned(),
+                StatusCode::FORBIDDEN => "It is not allowed".to_owned(),
+                status => format!("The server answers {status}"),
+            };
+        }
+        Some(api_error)
+    }
+}
+
+/// The longest document: a thousand of the longest keys fit.
+const MAX_XML_LEN: usize = 16 << 20;
+
+/// The text of an element's child; empty if there is none.
+pub(crate) fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
+    let mut children = parent.children.iter();
+    let child = children.find(|child| child.name == name);
+    child
+        .and_then(|child| child.raw_text().ok())
+        .unwrap_or_default()
+}
+
+/// How much of a body is sent at a time, so that somebody who watches sees it go.
+const FRAME_LEN: usize = 64 << 10;
+
+/// A body on its way.
+pub(crate) struct ThrottledBody {
+    remaining: Bytes,
+    limiter: Option<RateLimiter>,
+    /// Ends when the next frame may go.
+    delay: Option<Pin<Box<Sleep>>>,
+    progress: Option<ProgressBar>,
+}
+
+impl ThrottledBody {
+    pub(crate) fn new(request: &ApiRequest, limiter: Option<RateLimiter>) -> Self {
+        Self {
+            remaining: request.body.clone(),
+            limiter,
+            delay: None,
+            progress: request.progress.clone(),
+        }
+    }
+}
+
+impl Body for ThrottledBody {
+    type Data = Bytes;
+    type Error = std::convert::Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if self.remaining.is_empty() {
+            return Poll::Ready(None);
+        }
+        let len = self.remaining.len().min(FRAME_LEN);
+        if let Self {
+            limiter: Some(limiter),
+            delay,
+            ..
+        } = &mut *self
+        {
+            let wait = delay.get_or_insert_with(|| Box::pin(limiter.acquire(len)));
+            ready!(wait.as_mut().poll(context));
+            *delay = None;
+        }
+        if let Some(progress) = &self.progress {
+            progress.inc(len as u64);
+        }
+        Poll::Ready(Some(Ok(Frame::data(self.remaining.split_to(len)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.remaining.len() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(status: u16, body: &'static str) -> ApiResponse {
+        ApiResponse {
+            status: StatusCode::from_u16(status).unwrap(),
+            headers: HeaderMap::new(),
+            body: Bytes::from_static(body.as_bytes()),
+        }
+    }
+
+    #[test]
+    fn parses_xml_json_and_bodiless_errors() {
+        let table = [
+            (
+                404,
+                "<Error><Code>NoSuchKey</Code><Message>m</Message></Error>",
+                "NoSuchKey",
+                "m",
+            ),
+            (
+                200,
+                "<Error><Code>InternalError</Code><Message>m</Message></Error>",
+                "InternalError",
+                "m",
+            ),
+            (
+                404,
+                r#"{"Code": "XMinioAdminNoSuchUser", "Message": "m"}"#,
+                "XMinioAdminNoSuchUser",
+                "m",
+            ),
+            (404, "", "NotFound", "It does not exist"),
+            (
+                502,
+                "<html>",
+                "BadGateway",
+                "The server answers 502 Bad Gateway",
+            ),
+        ];
+        for (status, body, code, message) in table {
+            let error = response(status, body).to_error(&Method::PUT, "a").unwrap();
+            assert_eq!(
+                (error.code.as_str(), error.message.as_str()),
+                (code, message)
+            );
+        }
+        assert!(
+            response(200, "<CopyObjectResult/>")
+                .to_error(&Method::PUT, "a")
+                .is_none()
+        );
+        assert!(
+            response(200, "<Error/>")
+                .to_error(&Method::GET, "a")
+                .is_none(),
+            "the bytes of an object"
+        );
+        assert!(response(204, "").to_error(&Method::DELETE, "a").is_none());
+        let region =
+            "<Error><Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region></Error>";
+        assert_eq!(
+            response(400, region)
+                .to_error(&Method::GET, "a")
+                .unwrap()
+                .region
+                .unwrap(),
+            "eu-west-1"
+        );
+    }
+
+    #[test]
+    fn paths_and_queries_are_encoded_once() {
+        let request = ApiRequest::new(Method::GET, "b", "a//ü+%41/../c ");
+        assert_eq!(request.path(true), "/b/a//%C3%BC%2B%2541/../c%20");
+        assert_eq!(request.path(false), "/a//%C3%BC%2B%2541/../c%20");
+        assert_eq!(ApiRequest::new(Method::GET, "b", "").path(true), "/b/");
+        assert_eq!(
+            ApiRequest::service(Method::GET, "minio/x").path(true),
+            "/minio/x"
+        );
+        let request = request.query("prefix", "a&b=").query("list-type", "2");
+        assert_eq!(request.query, "prefix=a%26b%3D&list-type=2");
+    }
+}

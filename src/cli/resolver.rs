@@ -1,0 +1,57 @@
+//! Where hosts are: where the command line says, else where the system does.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use hyper_util::client::legacy::connect::dns::Name;
+use tokio::net::lookup_host;
+use tower::Service;
+
+/// `HOST[:PORT]`, and the address that it is to have.
+pub(crate) type HostOverride = (String, IpAddr);
+
+/// Reads `HOST[:PORT]=IP`.
+pub(crate) fn parse_override(text: &str) -> Result<HostOverride, String> {
+    let parse = || {
+        let (host, address) = text.split_once('=')?;
+        Some((host.to_ascii_lowercase(), address.parse().ok()?))
+    };
+    parse().ok_or_else(|| "it must be like minio.local:9000=10.10.75.1".to_owned())
+}
+
+/// For the hosts of one server, which have one port.
+#[derive(Clone)]
+pub(crate) struct Resolver {
+    pub(crate) overrides: Vec<HostOverride>,
+    pub(crate) port: u16,
+}
+
+impl Service<Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let (name, port) = (name.as_str().to_ascii_lowercase(), self.port);
+        let matches_host =
+            |(host, _): &&HostOverride| *host == name || *host == format!("{name}:{port}");
+        let overridden = self
+            .overrides
+            .iter()
+            .find(matches_host)
+            .map(|(_, address)| *address);
+        Box::pin(async move {
+            let addresses: Vec<_> = match overridden {
+                Some(address) => vec![(address, port).into()],
+                None => lookup_host((name, port)).await?.collect(),
+            };
+            Ok(addresses.into_iter())
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! Which uploads were begun and not ended, so that they go on where they stopped.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{Read, Seek, Write};
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+/// What is remembered of one upload. Nobody else uploads the same while this is held.
+pub(crate) struct ResumeFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl ResumeFile {
+    /// Remembers an upload by all that makes it the same one again. `None` if another process is at it, or where
+    /// nothing can be kept: then it is begun anew next time, and nothing is lost but time.
+    pub(crate) fn open(directory: &Path, identity: &[&str]) -> Option<Self> {
+        let name = Sha256::digest(identity.join("\0"));
+        let name: String = name.iter().map(|byte| format!("{byte:02x}")).collect();
+        let directory = directory.join("uploads");
+        fs::create_dir_all(&directory).ok()?;
+        let path = directory.join(name);
+        let mut options = OpenOptions::new();
+        let file = options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .ok()?;
+        file.try_lock().ok()?;
+        Some(Self { path, file })
+    }
+
+    /// The upload's id, if it was begun.
+    pub(crate) fn upload_id(&mut self) -> Option<String> {
+        let mut id = String::new();
+        self.file.rewind().ok()?;
+        self.file.read_to_string(&mut id).ok()?;
+        Some(id).filter(|id| !id.is_empty())
+    }
+
+    pub(crate) fn save(&mut self, id: &str) {
+        // What cannot be kept is begun anew next time.
+        let _ = self.file.set_len(0);
+        let _ = self.file.rewind();
+        let _ = self.file.write_all(id.as_bytes());
+    }
+
+    /// The upload is over.
+    pub(crate) fn remove(self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resume_file_is_exclusive_and_persists_until_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |identity: &str| ResumeFile::open(dir.path(), &["http://h", identity]);
+        let mut first = open("a").unwrap();
+        assert_eq!(first.upload_id(), None);
+        first.save("a longer id");
+        first.save("id");
+        assert!(open("a").is_none(), "somebody is at it");
+        assert_eq!(open("b").unwrap().upload_id(), None);
+        drop(first);
+        let mut reopened = open("a").unwrap();
+        assert_eq!(reopened.upload_id().as_deref(), Some("id"));
+        reopened.remove();
+        assert_eq!(open("a").unwrap().upload_id(), None);
+    }
+}

@@ -1,0 +1,236 @@
+//! One command line, one exit code.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Arg, CommandFactory, FromArgMatches};
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+
+use crate::commands::{Cli, GlobalArgs};
+use crate::config::Config;
+use crate::error::Error;
+use crate::output::Output;
+use crate::rate_limit::RateLimiter;
+use crate::resolver;
+use crate::s3_client::TransportOptions;
+use crate::session::Session;
+use crate::tls::TlsVerification;
+
+/// The name under which everything is a word of the client.
+const MC: &str = "mc";
+
+/// Whether a command line is for the client: the program is called `mc`, or the first word is one of its.
+pub fn is_client_command(arguments: &[OsString]) -> bool {
+    let mut args = arguments.iter().map(|arg| arg.to_string_lossy()).skip(1);
+    if program_name(arguments) == MC {
+        return true;
+    }
+    let cli = Cli::command();
+    while let Some(arg) = args.next() {
+        match &*arg {
+            "help" => {}
+            flag if cli.get_arguments().any(|option| takes_value(option, flag)) => {
+                drop(args.next())
+            }
+            flag if flag.starts_with('-') => {}
+            arg => return cli.find_subcommand(arg).is_some(),
+        }
+    }
+    false
+}
+
+/// Whether the next word belongs to a flag that is written so.
+fn takes_value(option: &Arg, flag: &str) -> bool {
+    let longs = option
+        .get_long()
+        .into_iter()
+        .chain(option.get_all_aliases().into_iter().flatten());
+    let short = option.get_short().map(|short| format!("-{short}"));
+    let mut spellings = longs.map(|long| format!("--{long}")).chain(short);
+    option.get_action().takes_values() && spellings.any(|spelling| spelling == flag)
+}
+
+/// The words of the client, each with what it is for.
+pub fn command_summary() -> String {
+    let cli = Cli::command();
+    let commands = cli
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set());
+    let lines = commands.map(|command| {
+        let about = command
+            .get_about()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        format!("  {:10} {about}", command.get_name())
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Does what a command line says; the program's name is first.
+pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitCode {
+    let program = program_name(arguments);
+    let cli = Cli::command().bin_name(program.clone());
+    let parsed = cli
+        .try_get_matches_from(arguments)
+        .and_then(|matches| Cli::from_arg_matches(&matches));
+    let parsed = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            // Nobody is left to tell if this fails.
+            let _ = error.print();
+            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
+        }
+    };
+    let output = output_options(&parsed, env_vars);
+    let result = new_session(&program, &parsed.global, output, env_vars)
+        .and_then(|session| Runtime::new()?.block_on(parsed.command.run(session)));
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        // A reader that has seen enough, such as `head`, is no failure.
+        Err(Error::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        // What failed alone was told.
+        Err(Error::PartialFailure(1)) => ExitCode::FAILURE,
+        Err(error) => {
+            output.print_error(&program, &error);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Whether one of `mc`'s variables says yes.
+fn env_flag(env_vars: &BTreeMap<String, String>, name: &str) -> bool {
+    let value = env_vars.get(name).map(String::as_str);
+    matches!(value, Some("1" | "on" | "true" | "yes"))
+}
+
+fn output_options(Cli { command, global }: &Cli, env_vars: &BTreeMap<String, String>) -> Output {
+    Output {
+        ignore_broken_pipe: command.ignores_broken_pipe(),
+        json: global.json || env_flag(env_vars, "MC_JSON"),
+        quiet: global.quiet || env_flag(env_vars, "MC_QUIET"),
+        no_color: global.no_color
+            || env_flag(env_vars, "MC_NO_COLOR")
+            || env_vars.contains_key("NO_COLOR"),
+    }
+}
+
+fn new_session(
+    program: &str,
+    global: &GlobalArgs,
+    output: Output,
+    env_vars: &BTreeMap<String, String>,
+) -> Result<Session, Error> {
+    let specs = env_vars
+        .get("MC_RESOLVE")
+        .into_iter()
+        .flat_map(|list| list.split_terminator(','));
+    let overrides: Result<Vec<_>, _> = specs.map(resolver::parse_override).collect();
+    let overrides = overrides.map_err(|reason| Error::Usage(format!("MC_RESOLVE: {reason}")))?;
+    Ok(Session {
+        program: program.to_owned(),
+        output,
+        config: Config::read(config_dir(global, env_vars), env_vars)?,
+        verification: match global.insecure || env_flag(env_vars, "MC_INSECURE") {
+            true => TlsVerification::Disabled,
+            false => TlsVerification::Enabled,
+        },
+        debug: global.debug || env_flag(env_vars, "MC_DEBUG"),
+        transport: TransportOptions {
+            upload_limit: global.limit_upload.and_then(RateLimiter::new),
+            download_limit: global.limit_download.and_then(RateLimiter::new),
+            host_overrides: [global.resolve.clone(), overrides].concat(),
+            headers: global.custom_header.iter().cloned().collect(),
+            ..TransportOptions::default()
+        },
+        clients: Mutex::default(),
+    })
+}
+
+/// What the program was called as.
+fn program_name(arguments: &[OsString]) -> String {
+    let name = arguments
+        .first()
+        .and_then(|name| Path::new(name).file_name());
+    name.map_or_else(|| MC.to_owned(), |name| name.to_string_lossy().into_owned())
+}
+
+/// Where the configuration is: with `mc`'s, whatever the program is called.
+fn config_dir(global: &GlobalArgs, env_vars: &BTreeMap<String, String>) -> PathBuf {
+    let variable = |name: &str| {
+        env_vars
+            .get(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
+    let home = || variable("HOME").unwrap_or_default().join(".mc");
+    global
+        .config_dir
+        .clone()
+        .or_else(|| variable("MC_CONFIG_DIR"))
+        .unwrap_or_else(home)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split_args(text: &str) -> Vec<OsString> {
+        text.split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn distinguishes_client_from_server_commands() {
+        for text in [
+            "sarsen",
+            "sarsen server /d",
+            "sarsen --json server ls",
+            "sarsen help",
+            "sarsen serve",
+            "minio server x",
+            "sarsen -C ls pool",
+        ] {
+            assert!(!is_client_command(&split_args(text)), "{text}");
+        }
+        for text in [
+            "sarsen ls",
+            "/usr/bin/sarsen --json -C x ls a",
+            "sarsen help cp",
+            "mc",
+            "/bin/mc --version",
+            "mc server",
+            "sarsen list",
+        ] {
+            assert!(is_client_command(&split_args(text)), "{text}");
+        }
+        assert!(command_summary().contains("  cp         Copy objects"));
+        assert!(!command_summary().contains("config"));
+    }
+
+    #[test]
+    fn config_dir_follows_mc_precedence() {
+        let parse = |text: &str| {
+            Cli::command()
+                .try_get_matches_from(split_args(text))
+                .and_then(|matches| Cli::from_arg_matches(&matches))
+                .unwrap()
+        };
+        let mut env_vars = BTreeMap::from([("HOME".to_owned(), "/h".to_owned())]);
+        assert_eq!(
+            config_dir(&parse("mc ls").global, &env_vars),
+            Path::new("/h/.mc")
+        );
+        env_vars.insert("MC_CONFIG_DIR".to_owned(), "/v".to_owned());
+        assert_eq!(
+            config_dir(&parse("mc ls").global, &env_vars),
+            Path::new("/v")
+        );
+        assert_eq!(
+            config_dir(&parse("mc ls --config-dir /f x").global, &env_vars),
+            Path::new("/f")
+        );
+    }
+}

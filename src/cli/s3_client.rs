@@ -1,0 +1,656 @@
+//! A server: requests are signed, sent, and sent again where that can help.
+
+use std::collections::BTreeMap;
+use std::io::{Write, stderr};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use auth::{AccessKey, PayloadHash, SecretKey, Signer};
+use bytes::{Bytes, BytesMut};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::time::sleep;
+use types::Timestamp;
+
+use crate::config::Alias;
+use crate::error::{ApiError, Error};
+use crate::json_lines::JsonLines;
+use crate::location::RemotePath;
+use crate::rate_limit::RateLimiter;
+use crate::request::{ApiRequest, ApiResponse, ThrottledBody};
+use crate::resolver::{HostOverride, Resolver};
+use crate::sse::SseRules;
+use crate::tls::{self, TlsVerification};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server may take nothing of what is sent.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a request is sent that fails in a way that may pass.
+const MAX_ATTEMPTS: u32 = 6;
+/// How much room is made for an answer before it comes.
+const MAX_BODY_PREALLOC: usize = 64 << 20;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// The region of servers that have none.
+const DEFAULT_REGION: &str = "us-east-1";
+const AWS_DOMAIN: &str = "amazonaws.com";
+
+/// What a command line says of how bytes travel, to and from whichever server.
+#[derive(Clone, Default)]
+pub(crate) struct TransportOptions {
+    pub(crate) sse: SseRules,
+    pub(crate) upload_limit: Option<RateLimiter>,
+    pub(crate) download_limit: Option<RateLimiter>,
+    pub(crate) host_overrides: Vec<HostOverride>,
+    /// Sent with every request.
+    pub(crate) headers: HeaderMap,
+}
+
+type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, ThrottledBody>;
+
+/// A server, as whom an alias names.
+pub(crate) struct S3Client {
+    alias: String,
+    client: HttpClient,
+    scheme: Scheme,
+    authority: Authority,
+    credential: Option<(AccessKey, SecretKey)>,
+    token: Option<HeaderValue>,
+    /// Whether buckets are a part of the host's name.
+    virtual_hosted: bool,
+    /// By region.
+    signers: Mutex<BTreeMap<String, Signer>>,
+    /// By bucket; the empty one is the server itself.
+    regions: Mutex<BTreeMap<String, String>>,
+    debug: bool,
+    pub(crate) transport: TransportOptions,
+}
+
+impl S3Client {
+    pub(crate) fn new(
+        name: &str,
+        alias: &Alias,
+        verification: TlsVerification,
+        ca_dir: &Path,
+        debug: bool,
+        transport: TransportOptions,
+    ) -> Result<Self, Error> {
+        let invalid = |reason: &str| {
+            Error::Usage(format!(
+                "the alias `{name}`: {reason}. Set it again: `alias set {name} URL KEY SECRET`"
+            ))
+        };
+        let url: Uri = alias.url.parse().map_err(|_| invalid("its URL is none"))?;
+        let is_http = url.scheme() == Some(&Scheme::HTTP);
+        let (Some(authority), true) = (
+            url.authority(),
+            is_http || url.scheme() == Some(&Scheme::HTTPS),
+        ) else {
+            return Err(invalid("its URL must begin with http:// or https://"));
+        };
+        if alias.api.eq_ignore_ascii_case("s3v2") {
+            return Err(invalid("signatures of version 2 are not made here"));
+        }
+        let credential = match alias.access_key.as_str() {
+            "" => None,
+            key => {
+                let key =
+                    AccessKey::parse(key).ok_or_else(|| invalid("its access key cannot be one"))?;
+                Some((key, SecretKey::new(alias.secret_key.as_str())))
+            }
+        };
+        // To read all certificates of the machine takes a while.
+        let verification = if is_http {
+            TlsVerification::Disabled
+        } else {
+            verification
+        };
+        let resolver = Resolver {
+            overrides: transport.host_overrides.clone(),
+            port: authority
+                .port_u16()
+                .unwrap_or(if is_http { 80 } else { 443 }),
+        };
+        Ok(Self {
+            alias: name.to_owned(),
+            client: http_client(verification, ca_dir, resolver)?,
+            scheme: url.scheme().cloned().unwrap_or(Scheme::HTTP),
+            authority: authority.clone(),
+            credential,
+            token: HeaderValue::from_str(&alias.session_token)
+                .ok()
+                .filter(|token| !token.is_empty()),
+            virtual_hosted: match alias.path.as_str() {
+                "on" => false,
+                "off" | "dns" => true,
+                _ => authority.host().ends_with(AWS_DOMAIN),
+            },
+            signers: Mutex::default(),
+            regions: Mutex::default(),
+            transport,
+            debug,
+        })
+    }
+
+    /// The secret with which some documents are encrypted.
+    pub(crate) fn require_secret(&self) -> Result<&SecretKey, Error> {
+        let secret = self.credential.as_ref().map(|(_, secret)| secret);
+        secret.ok_or_else(|| {
+            let name = &self.alias;
+            Error::Usage(format!("the alias `{name}` has no keys, and nobody administrates a server as anybody: `alias set {name} URL KEY SECRET`"))
+        })
+    }
+
+    /// Whether nobody on the way can change what is sent.
+    pub(crate) fn is_secure(&self) -> bool {
+        self.scheme == Scheme::HTTPS
+    }
+
+    /// Without a slash at the end.
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}", self.scheme, self.authority)
+    }
+
+    /// The URL of something, by which anybody finds it who may.
+    pub(crate) fn object_url(&self, bucket: &str, key: &str) -> String {
+        let request = ApiRequest::new(Method::GET, bucket, key);
+        let (authority, path) = self.host_and_path(&request, &self.region(bucket));
+        format!("{}://{authority}{path}", self.scheme)
+    }
+
+    /// The region of a bucket that is to be made. Of AWS, the host of that region is asked from now on.
+    pub(crate) fn select_region(&self, bucket: &str, requested: Option<&str>) -> String {
+        let endpoint_region = self.endpoint_region();
+        let region = requested
+            .or(endpoint_region)
+            .unwrap_or(DEFAULT_REGION)
+            .to_owned();
+        if endpoint_region.is_some() {
+            self.regions
+                .lock()
+                .insert(bucket.to_owned(), region.clone());
+        }
+        region
+    }
+
+    /// The region of a bucket, which must be there.
+    pub(crate) async fn find_region(&self, bucket: &str) -> Result<String, Error> {
+        let reported = match self.send(&ApiRequest::new(Method::HEAD, bucket, "")).await {
+            Err(error) if error.code() == "Forbidden" => String::new(),
+            head => head?.header("x-amz-bucket-region").to_owned(),
+        };
+        Ok(if reported.is_empty() {
+            self.region(bucket)
+        } else {
+            reported
+        })
+    }
+
+    /// A link for whoever has it, for this long. `query` has more parameters, encoded.
+    pub(crate) async fn presign(
+        &self,
+        request: &ApiRequest,
+        lifetime: Duration,
+    ) -> Result<String, Error> {
+        // A signature for another region would be found out only by whoever follows the link.
+        let region = self.find_region(&request.bucket).await?;
+        let (authority, path) = self.host_and_path(request, &region);
+        let request = match self.token.as_ref().and_then(|token| token.to_str().ok()) {
+            Some(token) => request.clone().query("X-Amz-Security-Token", token),
+            None => request.clone(),
+        };
+        let query = self.sign_with(&region, |signer| {
+            let parts = (path.as_str(), request.query.as_str());
+            signer.presign(
+                &request.method,
+                parts,
+                &authority,
+                lifetime.as_secs(),
+                now(),
+            )
+        });
+        let query = query.unwrap_or_default();
+        Ok(format!("{}://{authority}{path}?{query}", self.scheme))
+    }
+
+    /// Asks until there is an answer, or no hope. Only a success is one.
+    pub(crate) async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+        let (mut attempts, mut backoff) = (1, INITIAL_BACKOFF);
+        let mut redirected = false;
+        loop {
+            let region = self.region(&request.bucket);
+            let failure = match self.round_trip(request, &region).await {
+                Ok(response) => {
+                    match response.to_error(&request.method, &self.resource_name(request)) {
+                        None => return Ok(response),
+                        Some(api_error) => api_error,
+                    }
+                }
+                Err(error) => {
+                    // Where nobody listens, nobody will in a moment; and what is done twice must not be POST.
+                    let retryable = request.method != Method::POST && !error.1;
+                    if !retryable || attempts == MAX_ATTEMPTS {
+                        return Err(error.0);
+                    }
+                    (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
+                    continue;
+                }
+            };
+            if !redirected && let Some(other) = self.corrected_region(&failure, &region).await {
+                redirected = true;
+                self.regions.lock().insert(request.bucket.clone(), other);
+                continue;
+            }
+            let failure = Error::Api(Box::new(failure));
+            if !failure.is_retryable() || attempts == MAX_ATTEMPTS {
+                return Err(failure);
+            }
+            (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
+        }
+    }
+
+    /// Asks once, for whoever wants to know how it is now.
+    pub(crate) async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+        let response = self
+            .round_trip(request, &self.region(""))
+            .await
+            .map_err(|(error, _)| error)?;
+        match response.to_error(&request.method, &self.resource_name(request)) {
+            None => Ok(response),
+            Some(api_error) => Err(Error::Api(Box::new(api_error))),
+        }
+    }
+
+    /// Asks for what goes on and on.
+    pub(crate) async fn send_streaming(&self, request: &ApiRequest) -> Result<JsonLines, Error> {
+        let mut redirected = false;
+        loop {
+            let region = self.region(&request.bucket);
+            let unreachable = |error: &dyn std::error::Error| Error::Unreachable {
+                url: self.url(),
+                reason: root_cause(error),
+            };
+            let http_response = self
+                .client
+                .request(self.build_request(request, &region)?)
+                .await;
+            let http_response = http_response.map_err(|error| unreachable(&error))?;
+            if http_response.status().is_success() {
+                return Ok(JsonLines::new(self.url(), http_response.into_body()));
+            }
+            let response = read_response(
+                http_response,
+                request,
+                self.transport.download_limit.as_ref(),
+            )
+            .await;
+            let response = response.map_err(|error| unreachable(&error))?;
+            let api_error = response.to_error(&request.method, &self.resource_name(request));
+            let api_error = api_error.unwrap_or_default();
+            match self.corrected_region(&api_error, &region).await {
+                Some(other) if !redirected => {
+                    redirected = true;
+                    self.regions.lock().insert(request.bucket.clone(), other);
+                }
+                _ => return Err(Error::Api(Box::new(api_error))),
+            }
+        }
+    }
+
+    /// Waits, and says how long the next time.
+    async fn back_off(&self, backoff: Duration) -> Duration {
+        sleep(backoff).await;
+        backoff * 2
+    }
+
+    /// For which region a request must be signed that was refused, if that is why.
+    async fn corrected_region(&self, api_error: &ApiError, region: &str) -> Option<String> {
+        let other = match (&api_error.region, api_error.code.as_str()) {
+            (Some(other), _) => other.clone(),
+            // Neither the admin API says which, nor an answer to HEAD.
+            (None, "AuthorizationHeaderMalformed" | "BadRequest") => {
+                let response = self
+                    .round_trip(&ApiRequest::service(Method::GET, ""), region)
+                    .await
+                    .ok()?;
+                response.to_error(&Method::GET, "")?.region?
+            }
+            _ => return None,
+        };
+        (other != region).then_some(other)
+    }
+
+    /// One request. On failure also whether there is no connection to be had.
+    async fn round_trip(
+        &self,
+        request: &ApiRequest,
+        region: &str,
+    ) -> Result<ApiResponse, (Error, bool)> {
+        let http_request = self
+            .build_request(request, region)
+            .map_err(|error| (error, true))?;
+        let unreachable = |reason: String| Error::Unreachable {
+            url: self.url(),
+            reason,
+        };
+        let start_position = request
+            .progress
+            .as_ref()
+            .map(indicatif::ProgressBar::position);
+        let http_response = self.client.request(http_request).await;
+        let http_response =
+            http_response.map_err(|error| (unreachable(root_cause(&error)), error.is_connect()));
+        let result = match http_response {
+            Ok(http_response) => read_response(
+                http_response,
+                request,
+                self.transport.download_limit.as_ref(),
+            )
+            .await
+            .map_err(|error| (unreachable(root_cause(&error)), false)),
+            Err(error) => Err(error),
+        };
+        if self.debug {
+            let outcome = result.as_ref().map_or_else(
+                |(error, _)| error.to_string(),
+                |response| response.status.to_string(),
+            );
+            let path = request.path(true);
+            // Nobody is left to tell if this fails.
+            let _ = writeln!(
+                stderr(),
+                "{} {path}?{}: {outcome}",
+                request.method,
+                request.query
+            );
+        }
+        let failed = result
+            .as_ref()
+            .map_or(true, |response| !response.status.is_success());
+        if let (true, Some(progress), Some(start_position)) =
+            (failed, &request.progress, start_position)
+        {
+            // It will be sent again. Others may have counted meanwhile; the bar is for people.
+            progress.dec(
+                progress
+                    .position()
+                    .saturating_sub(start_position)
+                    .min(request.body.len() as u64),
+            );
+        }
+        result
+    }
+
+    fn build_request(
+        &self,
+        request: &ApiRequest,
+        region: &str,
+    ) -> Result<Request<ThrottledBody>, Error> {
+        let (authority, path) = self.host_and_path(request, region);
+        let mut headers = self.transport.headers.clone();
+        headers.extend(request.headers.clone());
+        let host = HeaderValue::from_str(&authority);
+        headers.insert(
+            HOST,
+            host.map_err(|_| Error::InvalidResponse(authority.clone()))?,
+        );
+        if let Some(token) = &self.token {
+            headers.insert("x-amz-security-token", token.clone());
+        }
+        let payload = request
+            .payload_hash
+            .unwrap_or_else(|| PayloadHash::Sha256(Sha256::digest(&request.body).into()));
+        self.sign_with(region, |signer| {
+            let parts = (path.as_str(), request.query.as_str());
+            signer.sign(&request.method, parts, &mut headers, payload, now());
+        });
+        headers.insert(
+            USER_AGENT,
+            HeaderValue::from_static(concat!("sarsen/", env!("CARGO_PKG_VERSION"))),
+        );
+        if request.body.is_empty() && matches!(request.method, Method::PUT | Method::POST) {
+            // hyper would leave it out, and AWS answer 411.
+            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+        let mut target = format!("{}://{authority}{path}", self.scheme);
+        if !request.query.is_empty() {
+            target.push('?');
+            target.push_str(&request.query);
+        }
+        let mut http_request = Request::new(ThrottledBody::new(
+            request,
+            self.transport.upload_limit.clone(),
+        ));
+        *http_request.method_mut() = request.method.clone();
+        *http_request.uri_mut() = target.parse().map_err(|_| {
+            Error::Usage(format!("`{}` cannot be a URL", self.resource_name(request)))
+        })?;
+        *http_request.headers_mut() = headers;
+        debug_assert!(
+            self.credential.is_none() || http_request.headers().contains_key(AUTHORIZATION)
+        );
+        Ok(http_request)
+    }
+
+    /// Does something with the signer of a region; `None` for an alias without keys.
+    pub(crate) fn sign_with<T>(
+        &self,
+        region: &str,
+        sign: impl FnOnce(&mut Signer) -> T,
+    ) -> Option<T> {
+        let (key, secret) = self.credential.as_ref()?;
+        let mut signers = self.signers.lock();
+        let signer = signers.entry(region.to_owned());
+        Some(sign(signer.or_insert_with(|| {
+            Signer::new(key.clone(), secret.clone(), region)
+        })))
+    }
+
+    /// Host and path.
+    fn host_and_path(&self, request: &ApiRequest, region: &str) -> (String, String) {
+        let mut authority = self.authority.to_string();
+        if authority == "s3.amazonaws.com" && region != DEFAULT_REGION {
+            authority = format!("s3.{region}.{AWS_DOMAIN}");
+        } else if let Some(endpoint_region) = self.endpoint_region() {
+            authority = authority.replacen(endpoint_region, region, 1);
+        }
+        // No certificate fits the host of a bucket with dots.
+        let virtual_hosted =
+            self.virtual_hosted && !request.bucket.is_empty() && !request.bucket.contains('.');
+        if virtual_hosted {
+            authority = format!("{}.{authority}", request.bucket);
+        }
+        (authority, request.path(!virtual_hosted))
+    }
+
+    /// The region of a bucket, as far as it is known.
+    fn region(&self, bucket: &str) -> String {
+        let regions = self.regions.lock();
+        let region = regions.get(bucket).or_else(|| regions.get(""));
+        let region = region
+            .map(String::as_str)
+            .or_else(|| self.endpoint_region());
+        region.unwrap_or(DEFAULT_REGION).to_owned()
+    }
+
+    /// The region in the name of a host of AWS, which serves no buckets of others.
+    fn endpoint_region(&self) -> Option<&str> {
+        let host = self.authority.host().trim_end_matches(".cn");
+        let name = host.strip_suffix(AWS_DOMAIN)?.strip_suffix('.')?;
+        let name = name.strip_prefix("s3.")?.trim_start_matches("dualstack.");
+        (!name.contains('.')).then_some(name)
+    }
+
+    /// What a request is about, for people.
+    fn resource_name(&self, request: &ApiRequest) -> String {
+        let key = if request.bucket.is_empty() {
+            ""
+        } else {
+            &request.key
+        };
+        let remote = RemotePath {
+            alias: self.alias.clone(),
+            bucket: request.bucket.clone(),
+            key: key.to_owned(),
+        };
+        remote.to_string()
+    }
+}
+
+fn http_client(
+    verification: TlsVerification,
+    ca_dir: &Path,
+    resolver: Resolver,
+) -> Result<HttpClient, Error> {
+    let mut connector = HttpConnector::new_with_resolver(resolver);
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connector.set_keepalive(Some(TCP_USER_TIMEOUT / 4));
+    connector.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls::config(verification, ca_dir)?)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(connector);
+    let mut builder = Client::builder(TokioExecutor::new());
+    Ok(builder.pool_timer(TokioTimer::new()).build(connector))
+}
+
+async fn read_response(
+    http_response: Response<Incoming>,
+    request: &ApiRequest,
+    limiter: Option<&RateLimiter>,
+) -> Result<ApiResponse, hyper::Error> {
+    let (head, mut incoming) = http_response.into_parts();
+    let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(0);
+    let mut body = BytesMut::with_capacity(expected.min(MAX_BODY_PREALLOC));
+    let progress = request
+        .progress
+        .as_ref()
+        .filter(|_| request.method == Method::GET && head.status.is_success());
+    while let Some(frame) = incoming.frame().await {
+        let Ok(data) = frame?.into_data() else {
+            continue;
+        };
+        if let Some(limiter) = limiter {
+            limiter.acquire(data.len()).await;
+        }
+        if let Some(progress) = progress {
+            progress.inc(data.len() as u64);
+        }
+        body.extend_from_slice(&data);
+    }
+    Ok(ApiResponse {
+        status: head.status,
+        headers: head.headers,
+        body: Bytes::from(body),
+    })
+}
+
+/// What libraries say last is why.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+/// Now.
+pub(crate) fn now() -> Timestamp {
+    let since_epoch = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    Timestamp::from_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(url: &str, path: &str) -> Result<S3Client, Error> {
+        let mut alias = Alias::new(url, "key", "secret");
+        path.clone_into(&mut alias.path);
+        S3Client::new(
+            "a",
+            &alias,
+            TlsVerification::Disabled,
+            Path::new("/nowhere"),
+            false,
+            TransportOptions::default(),
+        )
+    }
+
+    #[test]
+    fn invalid_url_error_suggests_alias_set() {
+        for url in ["", "host:9000", "ftp://h", "http://"] {
+            let message = server(url, "auto").err().unwrap().to_string();
+            assert!(message.contains("alias set a URL"), "{url}: {message}");
+        }
+    }
+
+    #[test]
+    fn aws_bucket_uses_regional_endpoint() {
+        let aws = server("https://s3.eu-west-1.amazonaws.com", "auto")
+            .ok()
+            .unwrap();
+        assert_eq!(aws.region("b"), "eu-west-1");
+        assert_eq!(aws.select_region("b", None), "eu-west-1");
+        aws.select_region("c", Some("us-west-2"));
+        assert_eq!(
+            aws.object_url("c", "k"),
+            "https://c.s3.us-west-2.amazonaws.com/k"
+        );
+    }
+
+    #[test]
+    fn empty_put_sends_content_length() {
+        let client = server("http://h:1", "auto").ok().unwrap();
+        let request = client.build_request(&ApiRequest::new(Method::PUT, "b", "k"), DEFAULT_REGION);
+        assert_eq!(request.unwrap().headers()[CONTENT_LENGTH], "0");
+    }
+
+    #[test]
+    fn selects_path_or_virtual_hosted_style() {
+        let table = [
+            ("http://h:1", "auto", "b", "http://h:1/b/k"),
+            ("http://h:1", "off", "b", "http://b.h:1/k"),
+            (
+                "https://s3.amazonaws.com",
+                "auto",
+                "b",
+                "https://b.s3.amazonaws.com/k",
+            ),
+            (
+                "https://s3.amazonaws.com",
+                "auto",
+                "b.c",
+                "https://s3.amazonaws.com/b.c/k",
+            ),
+            (
+                "https://s3.amazonaws.com",
+                "on",
+                "b",
+                "https://s3.amazonaws.com/b/k",
+            ),
+        ];
+        for (url, path, bucket, expected) in table {
+            assert_eq!(
+                server(url, path).ok().unwrap().object_url(bucket, "k"),
+                expected
+            );
+        }
+        let aws = server("https://s3.amazonaws.com", "auto").ok().unwrap();
+        let (authority, _) = aws.host_and_path(&ApiRequest::new(Method::GET, "b", ""), "eu-west-1");
+        assert_eq!(authority, "b.s3.eu-west-1.amazonaws.com");
+    }
+}

@@ -1,0 +1,88 @@
+//! Writes what flows in to a file, which appears when it is whole.
+
+use std::fs::{self, File, Permissions};
+use std::io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use crate::chunk_stream::ChunkStream;
+use crate::error::Error;
+use crate::file_attrs::FileAttrs;
+
+/// It is `durable` when this returns, if that is asked for: soon it is nowhere else.
+pub(crate) async fn save_to_file(
+    mut stream: ChunkStream,
+    path: &Path,
+    attrs: &FileAttrs,
+    durable: bool,
+) -> Result<(), Error> {
+    if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        // An object that stands for an empty folder.
+        if stream.next().await?.is_some_and(|bytes| !bytes.is_empty()) {
+            let path = path.display();
+            return Err(Error::Usage(format!(
+                "`{path}` is a folder, and its object has bytes"
+            )));
+        }
+        return fs::create_dir_all(path).map_err(Error::file(path));
+    }
+    let existing = fs::metadata(path).ok();
+    if existing
+        .as_ref()
+        .is_some_and(|metadata| !metadata.is_file())
+    {
+        // A device or a pipe, which nothing must replace.
+        let file = File::options().write(true).open(path);
+        return write_stream(&mut stream, &file.map_err(Error::file(path))?, path).await;
+    }
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    let parent = parent.unwrap_or(Path::new("."));
+    fs::create_dir_all(parent).map_err(Error::file(parent))?;
+    let (file, temp_path) = create_temp_file(path).map_err(Error::file(path))?;
+    let saved = async {
+        // What is private is so from its first byte.
+        if let Some(existing) = existing {
+            // Not every file system has modes.
+            let _ = file.set_permissions(Permissions::from_mode(existing.mode() & 0o777));
+        }
+        attrs.restore(&file).map_err(Error::file(&temp_path))?;
+        write_stream(&mut stream, &file, &temp_path).await?;
+        attrs.restore(&file).map_err(Error::file(&temp_path))?;
+        if durable {
+            file.sync_all().map_err(Error::file(&temp_path))?;
+        }
+        fs::rename(&temp_path, path).map_err(Error::file(path))
+    };
+    if let Err(error) = saved.await {
+        let _ = fs::remove_file(&temp_path);
+        return Err(error);
+    }
+    if durable {
+        match File::open(parent).and_then(|parent| parent.sync_all()) {
+            // It may not be read, or its file system syncs no directories.
+            Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput) => {}
+            synced => synced.map_err(Error::file(parent))?,
+        }
+    }
+    Ok(())
+}
+
+/// A new file beside that one, which no other copy writes to.
+fn create_temp_file(path: &Path) -> io::Result<(File, PathBuf)> {
+    let mut number = std::process::id();
+    loop {
+        let temp_path = path.with_added_extension(format!("{number}.part"));
+        match File::create_new(&temp_path) {
+            Err(error) if error.kind() == AlreadyExists => number += 1,
+            file => return Ok((file?, temp_path)),
+        }
+    }
+}
+
+async fn write_stream(stream: &mut ChunkStream, mut file: &File, path: &Path) -> Result<(), Error> {
+    while let Some(bytes) = stream.next().await? {
+        file.write_all(&bytes).map_err(Error::file(path))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Tags of buckets and objects.
+
+use auth::url_encode;
+use http::{HeaderValue, Method};
+use s3_types::{TagSet, TagTarget, parse_tagging};
+
+use crate::error::Error;
+use crate::location::RemotePath;
+use crate::request::ApiRequest;
+use crate::s3_client::S3Client;
+
+/// About the tags of something.
+pub(crate) fn request(method: Method, target: &RemotePath, version: Option<&str>) -> ApiRequest {
+    let request = ApiRequest::new(method, &target.bucket, &target.key).query("tagging", "");
+    match version {
+        Some(version) => request.query("versionId", version),
+        None => request,
+    }
+}
+
+/// The tags that something has. A bucket without any is an error, as S3 has it.
+pub(crate) async fn read(
+    client: &S3Client,
+    target: &RemotePath,
+    version: Option<&str>,
+) -> Result<TagSet, Error> {
+    let response = client.send(&request(Method::GET, target, version)).await?;
+    parse_tagging(&response.body, resource_kind(target))
+        .map_err(|_| Error::InvalidResponse(target.to_string()))
+}
+
+/// What carries them.
+pub(crate) fn resource_kind(target: &RemotePath) -> TagTarget {
+    match target.key.is_empty() {
+        true => TagTarget::Bucket,
+        false => TagTarget::Object,
+    }
+}
+
+/// Reads `name=value&name=value`, as people write it: nothing is decoded.
+pub(crate) fn parse(text: &str, target: TagTarget) -> Result<TagSet, Error> {
+    let pairs = text.split('&').filter(|pair| !pair.is_empty());
+    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    TagSet::new(pairs.collect(), target)
+        .map_err(|error| Error::Usage(format!("`{text}`: {}", error.message)))
+}
+
+/// For a new object.
+pub(crate) fn header(tags: &TagSet) -> Result<HeaderValue, Error> {
+    let pairs = tags.pairs().iter();
+    let pairs: Vec<String> = pairs
+        .map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)))
+        .collect();
+    let text = pairs.join("&");
+    HeaderValue::from_str(&text).map_err(|_| Error::InvalidResponse(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_are_parsed_literally_and_sent_encoded() {
+        assert!(parse("a=1&a=2", TagTarget::Object).is_err());
+        let tags = parse("a=b c&d=1+1=2&e", TagTarget::Object).unwrap();
+        assert_eq!(header(&tags).unwrap(), "a=b%20c&d=1%2B1%3D2&e=");
+    }
+}

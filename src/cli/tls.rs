@@ -1,0 +1,146 @@
+//! Whom the client believes to be a server.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+use crate::error::Error;
+
+/// How much a server must prove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsVerification {
+    /// Its name, by an authority that this machine or its user trusts.
+    Enabled,
+    /// Nothing.
+    Disabled,
+}
+
+/// `authorities` is a directory of certificates, beside those of the machine.
+pub(crate) fn config(verification: TlsVerification, ca_dir: &Path) -> Result<ClientConfig, Error> {
+    let provider = Arc::new(default_provider());
+    let verifier = match verification {
+        TlsVerification::Enabled => {
+            let system_certs = rustls_native_certs::load_native_certs().certs;
+            CertVerifier::new(load_certs(ca_dir)?, system_certs)
+        }
+        TlsVerification::Disabled => CertVerifier {
+            verification,
+            ..CertVerifier::new(Vec::new(), Vec::new())
+        },
+    };
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("the provider has ciphers for TLS 1.3");
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(builder.with_no_client_auth())
+}
+
+/// Who says whether a server is believed.
+#[derive(Debug)]
+pub struct CertVerifier {
+    provider: Arc<CryptoProvider>,
+    verification: TlsVerification,
+    roots: Option<Arc<WebPkiServerVerifier>>,
+    /// Certificates that the user trusts: a server may have one itself, as `mc` keeps them.
+    user_certs: Vec<CertificateDer<'static>>,
+}
+
+/// The certificates in a directory.
+fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let mut user_certs = Vec::new();
+    for entry in fs::read_dir(ca_dir).into_iter().flatten() {
+        let path = entry.map_err(Error::file(ca_dir))?.path();
+        let certificates = CertificateDer::pem_file_iter(&path);
+        let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        user_certs.extend(certificates.map_err(|error| {
+            Error::Usage(format!(
+                "`{}` holds no certificate: {error}",
+                path.display()
+            ))
+        })?);
+    }
+    Ok(user_certs)
+}
+
+impl CertVerifier {
+    /// Believes what any of these authorities have certified, and a server that shows one of `own` itself: what
+    /// `openssl req -x509` makes is marked as an authority, and would be refused for that.
+    pub fn new(
+        user_certs: Vec<CertificateDer<'static>>,
+        system_certs: Vec<CertificateDer<'static>>,
+    ) -> Self {
+        let (provider, mut roots) = (Arc::new(default_provider()), RootCertStore::empty());
+        roots.add_parsable_certificates(user_certs.iter().cloned().chain(system_certs));
+        let roots =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+        Self {
+            provider,
+            verification: TlsVerification::Enabled,
+            // A machine without any authority trusts nobody but its user's own.
+            roots: roots.build().ok(),
+            user_certs,
+        }
+    }
+}
+
+impl ServerCertVerifier for CertVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.verification == TlsVerification::Disabled {
+            return Ok(ServerCertVerified::assertion());
+        }
+        if self.user_certs.contains(certificate) {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            return Ok(ServerCertVerified::assertion());
+        }
+        match &self.roots {
+            Some(roots) => roots.verify_server_cert(certificate, intermediates, name, ocsp, now),
+            None => Err(CertificateError::UnknownIssuer.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signature, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}

@@ -1,0 +1,454 @@
+//! Objects are made: whole, or in parts that are sent at the same time.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use auth::PayloadHash;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use indicatif::ProgressBar;
+use s3_types::{
+    Checksum, ChecksumAlgorithm, Document, ObjectChecksum, combine_crcs, composite_checksum,
+};
+use tokio::task::{JoinHandle, spawn};
+
+use crate::checksum::compute_checksum;
+use crate::chunk_stream::{ChunkStream, MAX_PARTS};
+use crate::error::Error;
+use crate::location::RemotePath;
+use crate::request::{ApiRequest, child_text};
+use crate::resume::ResumeFile;
+use crate::s3_client::S3Client;
+
+/// How many parts are on their way at the same time, unless somebody says.
+const DEFAULT_PART_CONCURRENCY: usize = 4;
+
+/// An object that is to be made.
+#[derive(Clone)]
+pub(crate) struct Upload {
+    pub(crate) client: Arc<S3Client>,
+    pub(crate) target: RemotePath,
+    /// What is kept with it.
+    pub(crate) headers: HeaderMap,
+    pub(crate) algorithm: ChecksumAlgorithm,
+    pub(crate) parts: PartOptions,
+    pub(crate) progress: Option<ProgressBar>,
+}
+
+/// What somebody wishes of the parts of an upload.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PartOptions {
+    pub(crate) len: Option<u64>,
+    pub(crate) concurrency: Option<NonZeroUsize>,
+}
+
+impl PartOptions {
+    /// Fails if so many bytes would be more parts than S3 takes.
+    pub(crate) fn check_part_count(self, bytes: u64, to: &RemotePath) -> Result<(), Error> {
+        match self.len.is_some_and(|len| bytes.div_ceil(len) > MAX_PARTS) {
+            true => Err(Error::Usage(format!(
+                "`{to}` would have more than {MAX_PARTS} parts: raise --part-size, or leave it out"
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// A part that the server has.
+#[derive(Debug, Clone)]
+pub(crate) struct UploadedPart {
+    number: u32,
+    etag: String,
+    checksum: Option<Checksum>,
+    len: u64,
+}
+
+impl Upload {
+    /// Makes it of all that flows. An upload that is remembered stays open if it fails, and goes on next time.
+    pub(crate) async fn run(
+        self,
+        mut stream: ChunkStream,
+        resume_file: Option<ResumeFile>,
+    ) -> Result<(), Error> {
+        if let Some(len) = self.parts.len {
+            stream = stream.rechunk(len);
+        }
+        let first = stream.next().await?.unwrap_or_default();
+        let Some(second) = stream.next().await? else {
+            return self.put(first).await;
+        };
+        let mut resume_file = resume_file;
+        let (upload_id, existing) = self.resume_or_initiate(resume_file.as_mut()).await?;
+        let sent = self
+            .upload_parts(&upload_id, &existing, vec![second, first], stream)
+            .await;
+        let result = match sent {
+            Ok(parts) => self.complete(&upload_id, &parts).await,
+            Err(error) => Err(error),
+        };
+        match (&result, resume_file) {
+            (Ok(()), Some(resume_file)) => resume_file.remove(),
+            (Err(_), None) => self.abort(&upload_id).await,
+            _ => {}
+        }
+        result
+    }
+
+    /// Makes it by one request, which can be sent again only from memory.
+    pub(crate) async fn run_single_put(self, mut stream: ChunkStream) -> Result<(), Error> {
+        let mut body = Vec::new();
+        while let Some(chunk) = stream.next().await? {
+            body.extend_from_slice(&chunk);
+        }
+        self.put(body.into()).await
+    }
+
+    /// Gives up an upload that failed. Why is told already; servers give up what is left after a while.
+    pub(crate) async fn abort(&self, upload_id: &str) {
+        let _ = self
+            .client
+            .send(&self.request(Method::DELETE, upload_id))
+            .await;
+    }
+
+    async fn put(&self, bytes: Bytes) -> Result<(), Error> {
+        let request = ApiRequest::new(Method::PUT, &self.target.bucket, &self.target.key)
+            .headers(&self.headers);
+        let request = self
+            .with_checksum(request, compute_checksum(self.algorithm, &bytes))
+            .body(bytes);
+        self.client.send(&request).await.map(drop)
+    }
+
+    /// About an upload.
+    fn request(&self, method: Method, upload_id: &str) -> ApiRequest {
+        ApiRequest::new(method, &self.target.bucket, &self.target.key)
+            .query("uploadId", upload_id)
+            .headers(&self.client.transport.sse.access_headers(&self.target))
+    }
+
+    /// The sum is signed, and the server looks at it; a second one is for whoever could change both.
+    fn with_checksum(&self, mut request: ApiRequest, checksum: Checksum) -> ApiRequest {
+        if let Ok(value) = HeaderValue::from_str(&checksum.to_base64()) {
+            request = request.header(self.algorithm.header(), value);
+        }
+        request.payload_hash = self.client.is_secure().then_some(PayloadHash::Unsigned);
+        request.progress.clone_from(&self.progress);
+        request
+    }
+
+    /// An upload with the parts that it has: one that was begun earlier, if it is still open.
+    async fn resume_or_initiate(
+        &self,
+        resume_file: Option<&mut ResumeFile>,
+    ) -> Result<(String, BTreeMap<u32, UploadedPart>), Error> {
+        let Some(resume_file) = resume_file else {
+            return Ok((self.initiate(Some(self.algorithm)).await?, BTreeMap::new()));
+        };
+        if let Some(upload_id) = resume_file.upload_id() {
+            match self.list_parts(&upload_id).await {
+                Ok(parts) => return Ok((upload_id, parts)),
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let upload_id = self.initiate(Some(self.algorithm)).await?;
+        resume_file.save(&upload_id);
+        Ok((upload_id, BTreeMap::new()))
+    }
+
+    /// Begins an upload whose parts must have this sum, if any.
+    pub(crate) async fn initiate(
+        &self,
+        algorithm: Option<ChecksumAlgorithm>,
+    ) -> Result<String, Error> {
+        let request = ApiRequest::new(Method::POST, &self.target.bucket, &self.target.key)
+            .query("uploads", "");
+        let mut request = request.headers(&self.headers);
+        if let Some(algorithm) = algorithm {
+            let checksum_type = match algorithm {
+                ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => "COMPOSITE",
+                _ => "FULL_OBJECT",
+            };
+            request = request
+                .header(
+                    "x-amz-checksum-algorithm",
+                    HeaderValue::from_static(algorithm.as_str()),
+                )
+                .header(
+                    "x-amz-checksum-type",
+                    HeaderValue::from_static(checksum_type),
+                );
+        }
+        let result = self
+            .client
+            .send(&request)
+            .await?
+            .parse_xml("InitiateMultipartUploadResult")?;
+        Ok(child_text(&result, "UploadId").to_owned())
+    }
+
+    /// What the server has of an upload.
+    async fn list_parts(&self, upload_id: &str) -> Result<BTreeMap<u32, UploadedPart>, Error> {
+        let mut parts = BTreeMap::new();
+        let mut marker = "0".to_owned();
+        loop {
+            let request = self
+                .request(Method::GET, upload_id)
+                .query("part-number-marker", &marker);
+            let page = self
+                .client
+                .send(&request)
+                .await?
+                .parse_xml("ListPartsResult")?;
+            for part in page.children.iter().filter(|child| child.name == "Part") {
+                let part = UploadedPart {
+                    number: child_text(part, "PartNumber").parse().unwrap_or(0),
+                    etag: child_text(part, "ETag").to_owned(),
+                    checksum: Checksum::parse(
+                        self.algorithm,
+                        child_text(part, self.algorithm.element()),
+                    ),
+                    len: child_text(part, "Size").parse().unwrap_or(0),
+                };
+                parts.insert(part.number, part);
+            }
+            if child_text(&page, "IsTruncated") != "true" {
+                return Ok(parts);
+            }
+            child_text(&page, "NextPartNumberMarker").clone_into(&mut marker);
+        }
+    }
+
+    /// Sends all pieces; `begun` are the first ones, the very first last.
+    async fn upload_parts(
+        &self,
+        upload_id: &str,
+        existing: &BTreeMap<u32, UploadedPart>,
+        mut buffered: Vec<Bytes>,
+        mut stream: ChunkStream,
+    ) -> Result<Vec<UploadedPart>, Error> {
+        let mut in_flight: FuturesOrdered<JoinHandle<Result<UploadedPart, Error>>> =
+            FuturesOrdered::new();
+        let mut parts = Vec::new();
+        let concurrency = self
+            .parts
+            .concurrency
+            .map_or(DEFAULT_PART_CONCURRENCY, NonZeroUsize::get);
+        let mut bytes = 0;
+        for number in 1.. {
+            let chunk = match buffered.pop() {
+                Some(chunk) => Some(chunk),
+                None => stream.next().await?,
+            };
+            let Some(chunk) = chunk else { break };
+            bytes += chunk.len() as u64;
+            self.parts.check_part_count(bytes, &self.target)?;
+            if in_flight.len() == concurrency
+                && let Some(part) = in_flight.next().await
+            {
+                parts.push(part.map_err(std::io::Error::other)??);
+            }
+            let (upload, upload_id, existing) = (
+                self.clone(),
+                upload_id.to_owned(),
+                existing.get(&number).cloned(),
+            );
+            in_flight.push_back(spawn(async move {
+                upload
+                    .upload_part(&upload_id, number, chunk, existing)
+                    .await
+            }));
+        }
+        while let Some(part) = in_flight.next().await {
+            parts.push(part.map_err(std::io::Error::other)??);
+        }
+        Ok(parts)
+    }
+
+    async fn upload_part(
+        &self,
+        upload_id: &str,
+        number: u32,
+        bytes: Bytes,
+        existing: Option<UploadedPart>,
+    ) -> Result<UploadedPart, Error> {
+        let (checksum, len) = (compute_checksum(self.algorithm, &bytes), bytes.len() as u64);
+        if let Some(existing) =
+            existing.filter(|existing| existing.checksum == Some(checksum) && existing.len == len)
+        {
+            if let Some(progress) = &self.progress {
+                progress.inc(len);
+            }
+            return Ok(existing);
+        }
+        let request = self
+            .request(Method::PUT, upload_id)
+            .query("partNumber", &number.to_string());
+        let response = self
+            .client
+            .send(&self.with_checksum(request, checksum).body(bytes))
+            .await?;
+        let etag = response.header("etag").to_owned();
+        let checksum = Some(checksum);
+        Ok(UploadedPart {
+            number,
+            etag,
+            checksum,
+            len,
+        })
+    }
+
+    /// A part that the server takes from an object that it has.
+    pub(crate) async fn copy_part(
+        &self,
+        upload_id: &str,
+        (number, len): (u32, u64),
+        source: &HeaderMap,
+    ) -> Result<UploadedPart, Error> {
+        let request = self
+            .request(Method::PUT, upload_id)
+            .query("partNumber", &number.to_string());
+        let copied = self
+            .client
+            .send(&request.headers(source))
+            .await?
+            .parse_xml("CopyPartResult")?;
+        Ok(UploadedPart {
+            number,
+            etag: child_text(&copied, "ETag").to_owned(),
+            checksum: Checksum::parse(
+                self.algorithm,
+                child_text(&copied, self.algorithm.element()),
+            ),
+            len,
+        })
+    }
+
+    /// Makes an object of the parts, and looks whether it is of these.
+    pub(crate) async fn complete(
+        &self,
+        upload_id: &str,
+        parts: &[UploadedPart],
+    ) -> Result<(), Error> {
+        let mut document = Document::new("CompleteMultipartUpload");
+        for part in parts {
+            document.element("Part", |document| {
+                document.unescaped("PartNumber", part.number);
+                document.text("ETag", &part.etag);
+                let checksum = part.checksum.map(|checksum| checksum.to_base64());
+                document.optional(self.algorithm.element(), checksum.as_deref());
+            });
+        }
+        let request = self
+            .request(Method::POST, upload_id)
+            .body(document.finish());
+        let result = self
+            .client
+            .send(&request)
+            .await?
+            .parse_xml("CompleteMultipartUploadResult")?;
+        let reported = child_text(&result, self.algorithm.element());
+        let expected: Option<Vec<(Checksum, u64)>> = parts
+            .iter()
+            .map(|part| Some((part.checksum?, part.len)))
+            .collect();
+        // Older servers sum up the sums, whatever they are asked for.
+        let expected = expected.and_then(|parts| match reported.contains('-') {
+            true => composite_checksum(
+                &parts
+                    .into_iter()
+                    .map(|(checksum, _)| checksum)
+                    .collect::<Vec<_>>(),
+            ),
+            false => combine_crcs(&parts),
+        });
+        let differs =
+            |expected: ObjectChecksum| !reported.is_empty() && expected.to_text() != reported;
+        match expected.is_some_and(differs) {
+            true => Err(Error::ChecksumMismatch(self.target.to_string())),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Headers of an object that go with it wherever it is copied.
+pub(crate) fn metadata_headers(headers: &HeaderMap) -> HeaderMap {
+    let headers = headers
+        .iter()
+        .filter(|(name, _)| is_metadata_header(name.as_str()));
+    headers
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
+}
+
+/// Whether a header is about an object, and not about an answer.
+pub(crate) fn is_metadata_header(name: &str) -> bool {
+    const STANDARD_HEADERS: [&str; 6] = [
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-type",
+        "expires",
+    ];
+    STANDARD_HEADERS.contains(&name) || name.starts_with("x-amz-meta-")
+}
+
+/// Reads `--attr`: `name=value;name=value`. What is no header of HTTP becomes metadata of the user.
+pub(crate) fn parse_attributes(text: &str) -> Result<HeaderMap, Error> {
+    let mut headers = HeaderMap::new();
+    for pair in text
+        .split(';')
+        .map(str::trim)
+        .filter(|pair| !pair.is_empty())
+    {
+        let invalid = || {
+            Error::Usage(format!(
+                "`{pair}`: an attribute is NAME=VALUE, and several have `;` between them"
+            ))
+        };
+        let (name, value) = pair.split_once('=').ok_or_else(invalid)?;
+        let name = match name.to_ascii_lowercase() {
+            name if name.is_empty() => return Err(invalid()),
+            name if is_metadata_header(&name) => name,
+            name => format!("x-amz-meta-{name}"),
+        };
+        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+        headers.insert(
+            name,
+            HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?,
+        );
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_are_headers_or_metadata() {
+        for bad in ["a", "a b=c", "=c", "a=b\u{1}"] {
+            assert!(parse_attributes(bad).is_err(), "{bad}");
+        }
+        let headers =
+            parse_attributes("Cache-Control=max-age=90,public; Owner=Ann;x-amz-meta-a=b;").unwrap();
+        let actual: Vec<(&str, &[u8])> = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_bytes()))
+            .collect();
+        assert_eq!(actual.len(), 3);
+        for pair in [
+            ("cache-control", "max-age=90,public"),
+            ("x-amz-meta-owner", "Ann"),
+            ("x-amz-meta-a", "b"),
+        ] {
+            assert!(actual.contains(&(pair.0, pair.1.as_bytes())), "{pair:?}");
+        }
+        assert!(parse_attributes("").unwrap().is_empty());
+    }
+}

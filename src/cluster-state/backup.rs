@@ -1,0 +1,174 @@
+//! A backup: all intent in one file.
+//!
+//! `sarsen ledger backup 1 <deployment> ‖ newline ‖ record ‖ blake3 of all before it (32)`. The record is sealed
+//! like those on drives (see `seal.rs`), since it holds credentials: its name is the first line, its sequence the last
+//! entry, and its content the state, encoded like a snapshot (see `snapshot.rs`).
+
+use std::str;
+
+use futures_util::future::BoxFuture;
+use tokio::task::spawn_blocking;
+
+use crate::error::Error;
+use crate::handle::ClusterState;
+use crate::record_cipher::StateCipher;
+use crate::secret::ClusterSecret;
+use crate::snapshot::{decode, encode};
+use crate::state::State;
+
+const MAGIC: &str = "sarsen ledger backup ";
+const FORMAT: &str = "1";
+const HASH_LEN: usize = 32;
+
+/// Why a file gives no ledger back. Each is what the file is, or does.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BackupError {
+    /// It begins as no backup does.
+    #[error("no backup of a ledger")]
+    NotABackup,
+    /// It was written by another release.
+    #[error("a backup of format {0}, which this release does not read")]
+    UnsupportedFormat(String),
+    /// Not every byte is as it was written.
+    #[error("a damaged backup, or only a part of one")]
+    Corrupt,
+    /// It is whole, and sealed otherwise.
+    #[error("a backup that does not open with this deployment's cluster secret")]
+    WrongSecret,
+}
+
+/// A backup that is whole, and not opened yet.
+#[derive(Debug)]
+pub struct Backup<'a> {
+    /// The deployment that it is of, in UUID form.
+    pub deployment: &'a str,
+    header: &'a [u8],
+    record: &'a [u8],
+}
+
+impl<'a> Backup<'a> {
+    /// Takes a file apart.
+    pub fn parse(file: &'a [u8]) -> Result<Self, BackupError> {
+        let rest = file.strip_prefix(MAGIC.as_bytes());
+        let rest = rest.ok_or(BackupError::NotABackup)?;
+        let line = rest.split(|byte| *byte == b'\n').next();
+        let line = line.and_then(|line| str::from_utf8(line).ok());
+        let (format, deployment) = line
+            .and_then(|line| line.split_once(' '))
+            .ok_or(BackupError::Corrupt)?;
+        if format != FORMAT {
+            return Err(BackupError::UnsupportedFormat(format.to_owned()));
+        }
+        let (body, hash) = file.split_last_chunk().ok_or(BackupError::Corrupt)?;
+        if blake3::hash(body) != blake3::Hash::from_bytes(*hash) {
+            return Err(BackupError::Corrupt);
+        }
+        let header_len = MAGIC.len() + format.len() + 1 + deployment.len() + 1;
+        let (header, record) = body
+            .split_at_checked(header_len)
+            .ok_or(BackupError::Corrupt)?;
+        Ok(Self {
+            deployment,
+            header,
+            record,
+        })
+    }
+
+    /// The last entry that it holds, and the state as of then.
+    pub fn decrypt(&self, secret: &ClusterSecret) -> Result<(u64, State), BackupError> {
+        let decrypted = StateCipher::new(secret).decrypt(self.header, self.record);
+        let (index, state) = decrypted.ok_or(BackupError::WrongSecret)?;
+        let state = decode(&state).map_err(|_| BackupError::Corrupt)?;
+        Ok((index, state))
+    }
+}
+
+fn encode_backup(cipher: &StateCipher, index: u64, state: &State) -> Result<Vec<u8>, Error> {
+    let mut file = format!("{MAGIC}{FORMAT} {}\n", state.deployment).into_bytes();
+    let record = cipher.encrypt(&file, index, &encode(state)?)?;
+    file.extend(record);
+    let hash: [u8; HASH_LEN] = *blake3::hash(&file).as_bytes();
+    file.extend(hash);
+    Ok(file)
+}
+
+impl ClusterState {
+    /// A backup with every change that was acknowledged before the call.
+    pub fn back_up(&self) -> BoxFuture<'_, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            self.barrier().await?;
+            let (index, mut state) = self.machine.state();
+            // Nobody holds a slot by a restored lease.
+            state.leases.clear();
+            let cipher = self.cipher.clone();
+            let written = spawn_blocking(move || encode_backup(&cipher, index, &state)).await;
+            written.map_err(Error::snapshot)?
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+
+    fn sample() -> (ClusterSecret, State, Vec<u8>) {
+        let secret = ClusterSecret::generate().unwrap();
+        let mut state = State {
+            deployment: "00000000-0000-0000-0000-000000000007".to_owned(),
+            ..State::default()
+        };
+        let create = Command::CreateBucket {
+            name: "photos".to_owned(),
+            created_ms: 1,
+        };
+        state.apply(5, &create).unwrap();
+        let file = encode_backup(&StateCipher::new(&secret), 9, &state).unwrap();
+        (secret, state, file)
+    }
+
+    #[test]
+    fn rejects_corrupt_and_unrelated_files() {
+        let (secret, _, file) = sample();
+        let error_for = |file: &[u8]| match Backup::parse(file) {
+            Ok(backup) => backup.decrypt(&secret).unwrap_err(),
+            Err(error) => error,
+        };
+        for offset in 0..file.len() {
+            let mut flipped = file.clone();
+            flipped[offset] ^= 0x20;
+            error_for(&flipped);
+            error_for(&file[..offset]);
+        }
+        error_for(&[&file[..], b"\n"].concat());
+        assert_eq!(error_for(b"PK\x03\x04"), BackupError::NotABackup);
+        assert_eq!(error_for(&file[..file.len() - 1]), BackupError::Corrupt);
+        let newer = [b"sarsen ledger backup 2", &file[22..]].concat();
+        assert_eq!(
+            error_for(&newer),
+            BackupError::UnsupportedFormat("2".to_owned())
+        );
+        let other = ClusterSecret::generate().unwrap();
+        let decrypted = Backup::parse(&file).unwrap().decrypt(&other);
+        assert_eq!(decrypted.unwrap_err(), BackupError::WrongSecret);
+    }
+
+    #[test]
+    fn large_backup_is_compressed_and_round_trips() {
+        let (secret, mut state, _) = sample();
+        state.layout = "x".repeat(2 << 20);
+        let file = encode_backup(&StateCipher::new(&secret), 9, &state).unwrap();
+        assert!(file.len() < 1 << 20);
+        assert!(Backup::parse(&file).unwrap().decrypt(&secret).unwrap() == (9, state));
+    }
+
+    #[test]
+    fn backup_round_trips_and_is_encrypted() {
+        let (secret, state, file) = sample();
+        let backup = Backup::parse(&file).unwrap();
+        assert_eq!(backup.deployment, state.deployment);
+        assert_eq!(backup.decrypt(&secret).unwrap(), (9, state));
+        let leaked = file.windows(6).any(|bytes| bytes == b"photos");
+        assert!(!leaked, "names are sealed");
+    }
+}

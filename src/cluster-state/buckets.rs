@@ -1,0 +1,312 @@
+//! Buckets: what each is set to, and how it comes and goes.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use types::{BucketId, Epoch};
+
+use crate::command::Command;
+use crate::command_error::CommandError;
+use crate::indexed_map::{IndexKey, IndexedMap, IndexedRecord, RecordGuard};
+use crate::state::State;
+
+/// A bucket's versioning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Versioning {
+    /// Never switched on.
+    Off,
+    /// Every write makes a version.
+    Enabled,
+    /// Writes replace the null version; older versions stay.
+    Suspended,
+}
+
+/// Which key of the server's encrypts an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Encryption {
+    /// The one that the server chooses.
+    #[serde(rename = "Server")]
+    SseS3,
+    /// One for clients to know by name. `None`: the default key.
+    #[serde(rename = "Named")]
+    SseKms(Option<String>),
+}
+
+/// A bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bucket {
+    /// Its incarnation, packed.
+    id: u64,
+    /// When it was made, in milliseconds.
+    pub created_ms: u64,
+    /// Its versioning.
+    pub versioning: Versioning,
+    /// Its tags.
+    pub tags: Vec<(String, String)>,
+    /// Its policy, as it was written.
+    #[serde(default)]
+    pub policy: Option<String>,
+    /// How new objects are encrypted whose clients say nothing.
+    #[serde(default)]
+    pub encryption: Option<Encryption>,
+    /// What was said with that of `BucketKeyEnabled`, to be told again: there always is such a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_key: Option<bool>,
+    /// How many bytes it may hold, all versions together.
+    #[serde(default)]
+    pub quota: Option<u64>,
+    /// Whether it is being looked through before its deletion: no new object begins.
+    pub deleting: bool,
+    /// The entry since which it is, packed.
+    #[serde(default)]
+    #[serde(rename = "closed")]
+    pub closed_epoch: u64,
+    /// The last principal, other than an administrator, that created or enlarged it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    charged_to: Option<String>,
+}
+
+impl Bucket {
+    /// Its incarnation.
+    pub fn id(&self) -> BucketId {
+        BucketId::from_u64(self.id)
+    }
+
+    /// Takes over the setting that a command carries.
+    pub(crate) fn configure(&mut self, command: &Command) {
+        match command {
+            Command::SetVersioning { versioning, .. } => self.versioning = *versioning,
+            Command::SetBucketTags { tags, .. } => self.tags.clone_from(tags),
+            Command::SetBucketPolicy { policy, .. } => self.policy.clone_from(policy),
+            Command::SetBucketEncryption {
+                encryption,
+                bucket_key,
+                ..
+            } => {
+                (self.encryption, self.bucket_key) = (encryption.clone(), *bucket_key);
+            }
+            Command::SetBucketQuota { quota, .. } => self.quota = *quota,
+            _ => {}
+        }
+    }
+}
+
+impl IndexedRecord for Bucket {
+    fn index_keys(&self) -> BTreeSet<IndexKey> {
+        let mut keys = BTreeSet::from([IndexKey::BucketId(self.id)]);
+        keys.extend(self.deleting.then_some(IndexKey::Deleting));
+        keys.extend(self.quota.map(|_| IndexKey::HasQuota));
+        keys
+    }
+
+    fn charged_to(&self) -> Option<&str> {
+        self.charged_to.as_deref()
+    }
+}
+
+impl IndexedMap<Bucket> {
+    /// Returns the bucket with this ID, and its name.
+    pub fn by_id(&self, id: BucketId) -> Option<(&String, &Bucket)> {
+        self.find(IndexKey::BucketId(id.as_u64())).next()
+    }
+}
+
+impl State {
+    pub(crate) fn update_bucket(
+        &mut self,
+        name: &str,
+        update: impl FnOnce(&mut Bucket),
+    ) -> Result<(), CommandError> {
+        update(&mut *self.active_bucket_mut(name)?);
+        Ok(())
+    }
+
+    /// Counts a bucket against the limits of `principal` from now on.
+    pub(crate) fn charge_bucket(&mut self, name: &str, principal: &str) {
+        if let Some(mut bucket) = self.buckets.get_mut(name) {
+            bucket.charged_to = Some(principal.to_owned());
+        }
+    }
+
+    pub(crate) fn create_bucket(
+        &mut self,
+        epoch: Epoch,
+        name: &str,
+        created_ms: u64,
+    ) -> Result<(), CommandError> {
+        if self.buckets.contains_key(name) {
+            return Err(CommandError::BucketExists);
+        }
+        let bucket = Bucket {
+            id: epoch.as_u64(),
+            created_ms,
+            versioning: Versioning::Off,
+            tags: Vec::new(),
+            policy: None,
+            encryption: None,
+            bucket_key: None,
+            quota: None,
+            deleting: false,
+            closed_epoch: 0,
+            charged_to: None,
+        };
+        self.buckets.insert(name.to_owned(), bucket.into());
+        Ok(())
+    }
+
+    pub(crate) fn close_bucket(
+        &mut self,
+        epoch: Epoch,
+        name: &str,
+        id: u64,
+    ) -> Result<(), CommandError> {
+        let mut bucket = self.bucket_with_id_mut(name, id)?;
+        if !bucket.deleting {
+            (bucket.deleting, bucket.closed_epoch) = (true, epoch.as_u64());
+        }
+        Ok(())
+    }
+
+    /// What was found in a bucket counts only if it was closed all the time `since`.
+    pub(crate) fn finish_bucket_deletion(
+        &mut self,
+        name: &str,
+        id: u64,
+        empty: bool,
+        since: Option<u64>,
+    ) -> Result<(), CommandError> {
+        let mut bucket = self.bucket_with_id_mut(name, id)?;
+        if since.is_some_and(|since| !bucket.deleting || bucket.closed_epoch > since) {
+            return if empty {
+                Err(CommandError::Conflict)
+            } else {
+                Ok(())
+            };
+        }
+        bucket.deleting = false;
+        drop(bucket);
+        if empty {
+            self.buckets.remove(name);
+        }
+        Ok(())
+    }
+
+    fn bucket_with_id_mut(
+        &mut self,
+        name: &str,
+        id: u64,
+    ) -> Result<RecordGuard<'_, Bucket>, CommandError> {
+        self.buckets
+            .get_mut(name)
+            .filter(|bucket| bucket.id == id)
+            .ok_or(CommandError::NoSuchBucket)
+    }
+
+    fn active_bucket_mut(&mut self, name: &str) -> Result<RecordGuard<'_, Bucket>, CommandError> {
+        let bucket = self
+            .buckets
+            .get_mut(name)
+            .ok_or(CommandError::NoSuchBucket)?;
+        if bucket.deleting {
+            Err(CommandError::BucketDeleting)
+        } else {
+            Ok(bucket)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn create(name: &str) -> Command {
+        Command::CreateBucket {
+            name: name.into(),
+            created_ms: 1,
+        }
+    }
+
+    /// Fails if one deletion opens the bucket again, and another one takes it away with what was written then.
+    #[test]
+    fn deletion_is_rejected_if_bucket_was_reopened_during_check() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let close =
+            |state: &mut State, index| state.close_bucket(Epoch::new(0, index), "abc", 5).unwrap();
+        close(&mut state, 6);
+        close(&mut state, 7);
+        state
+            .finish_bucket_deletion("abc", 5, false, Some(7))
+            .unwrap();
+        assert_eq!(
+            state.finish_bucket_deletion("abc", 5, true, Some(6)),
+            Err(CommandError::Conflict)
+        );
+        close(&mut state, 10);
+        assert_eq!(
+            state.finish_bucket_deletion("abc", 5, true, Some(6)),
+            Err(CommandError::Conflict)
+        );
+        state
+            .finish_bucket_deletion("abc", 5, false, Some(6))
+            .unwrap();
+        close(&mut state, 13);
+        state
+            .finish_bucket_deletion("abc", 5, true, Some(10))
+            .unwrap();
+        assert!(state.buckets.is_empty());
+    }
+
+    #[test]
+    fn change_for_another_bucket_id_is_refused() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let set_quota = |id| {
+            let (name, quota) = ("abc".to_owned(), Some(1));
+            Command::SetBucketQuota { name, quota }.for_bucket("abc", BucketId::from_u64(id))
+        };
+        assert_eq!(
+            state.apply(6, &set_quota(4)),
+            Err(CommandError::NoSuchBucket)
+        );
+        assert_eq!(state.buckets["abc"].quota, None);
+        state.apply(7, &set_quota(5)).unwrap();
+        assert_eq!(state.buckets["abc"].quota, Some(1));
+    }
+
+    #[test]
+    fn recreated_bucket_gets_new_id() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let id = state.buckets["abc"].id();
+        assert_eq!(
+            state.apply(6, &create("abc")),
+            Err(CommandError::BucketExists)
+        );
+        let id_packed = id.as_u64();
+        state
+            .apply(
+                7,
+                &Command::BeginDeleteBucket {
+                    name: "abc".into(),
+                    id: id_packed,
+                },
+            )
+            .unwrap();
+        let tags = Command::SetBucketTags {
+            name: "abc".into(),
+            tags: Vec::new(),
+        };
+        assert_eq!(state.apply(8, &tags), Err(CommandError::BucketDeleting));
+        let end = Command::EndDeleteBucket {
+            name: "abc".into(),
+            id: id_packed,
+            empty: true,
+            since: Some(7),
+        };
+        state.apply(9, &end).unwrap();
+        assert_eq!(state.apply(10, &end), Err(CommandError::NoSuchBucket));
+        state.apply(11, &create("abc")).unwrap();
+        assert_ne!(state.buckets["abc"].id(), id);
+    }
+}

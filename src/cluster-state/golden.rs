@@ -1,0 +1,154 @@
+//! Checks that data written by earlier builds still opens and yields the same state.
+//!
+//! The files are described in `golden/README.md`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use drive::{Drive, MemoryDrive, MetaWrite};
+use openraft::Entry;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::backup::Backup;
+use crate::dedup::ApplyResult;
+use crate::raft::TypeConfig;
+use crate::recovery::LocalRaftState;
+use crate::secret::ClusterSecret;
+use crate::view::StateImage;
+
+const ENTRIES: &str = include_str!("golden/format-1/entries.jsonl");
+const OUTCOMES: &str = include_str!("golden/format-1/outcomes.jsonl");
+const IMAGE: &str = include_str!("golden/format-1/image.json");
+const DRIVE: &str = include_str!("golden/format-1/drive.json");
+const BACKUP: &[u8] = include_bytes!("golden/format-1/backup.bin");
+
+/// Fields that only cache a derived value. A later build may drop them.
+const DERIVED_FIELDS: [&str; 1] = ["/state/identities/spare"];
+
+fn secret() -> ClusterSecret {
+    ClusterSecret::from_bytes([7; 32])
+}
+
+fn parse<T: DeserializeOwned>(json: &str) -> T {
+    serde_json::from_str(json).unwrap()
+}
+
+/// Asserts that `actual` has every value of `golden`. It may have additional fields.
+fn assert_contains(actual: &Value, golden: &Value, path: &str) {
+    match (actual, golden) {
+        (Value::Object(actual), Value::Object(golden)) => {
+            for (name, golden) in golden {
+                let path = format!("{path}/{name}");
+                if !DERIVED_FIELDS.contains(&path.as_str()) {
+                    assert_contains(actual.get(name).unwrap_or(&Value::Null), golden, &path);
+                }
+            }
+        }
+        (Value::Array(actual), Value::Array(golden)) => {
+            assert_eq!(actual.len(), golden.len(), "length of {path}");
+            for (index, (actual, golden)) in actual.iter().zip(golden).enumerate() {
+                assert_contains(actual, golden, &format!("{path}/{index}"));
+            }
+        }
+        _ => assert_eq!(actual, golden, "{path}"),
+    }
+}
+
+/// Catches a renamed field, which `#[serde(default)]` would otherwise silently reset.
+fn assert_preserves(decoded: &impl Serialize, golden: &str) {
+    assert_contains(&serde_json::to_value(decoded).unwrap(), &parse(golden), "");
+}
+
+#[test]
+fn entries_and_image_decode_without_losing_a_field() {
+    for line in ENTRIES.lines() {
+        assert_preserves(&parse::<Entry<TypeConfig>>(line), line);
+    }
+    assert_preserves(&parse::<StateImage>(IMAGE), IMAGE);
+}
+
+/// A node that replays the log and a node that loads the snapshot must not diverge.
+#[test]
+fn replay_yields_the_recorded_outcomes_and_the_state_of_the_snapshot() {
+    let mut image = StateImage::default();
+    assert_eq!(ENTRIES.lines().count(), OUTCOMES.lines().count());
+    for (entry, outcome) in ENTRIES.lines().zip(OUTCOMES.lines()) {
+        assert_eq!(image.apply(&parse(entry)), parse::<ApplyResult>(outcome));
+    }
+    assert_preserves(&image, IMAGE);
+    assert_eq!(image.state, parse::<StateImage>(IMAGE).state);
+}
+
+#[tokio::test]
+async fn reads_encrypted_records_with_single_record_snapshot() {
+    assert_drive_yields_image(drive_records()).await;
+}
+
+fn drive_records() -> BTreeMap<String, Vec<u8>> {
+    let encoded: BTreeMap<String, String> = parse(DRIVE);
+    let decode = |(key, value): (String, String)| (key, STANDARD.decode(value).unwrap());
+    encoded.into_iter().map(decode).collect()
+}
+
+async fn assert_drive_yields_image(records: BTreeMap<String, Vec<u8>>) {
+    let write = |(key, value): (String, Vec<u8>)| MetaWrite {
+        key: key.into(),
+        value: Some(value.into()),
+    };
+    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0, 0));
+    let writes = records.into_iter().map(write).collect();
+    drive.meta_write(writes).await.unwrap();
+    let local = LocalRaftState::read(vec![drive], &secret()).await.unwrap();
+    let image: StateImage = parse(IMAGE);
+    assert_eq!(local.last_index(), image.index());
+    assert_eq!(*local.state(), image.state);
+}
+
+#[test]
+fn backup_decrypts() {
+    let mut image: StateImage = parse(IMAGE);
+    image.state.leases.clear();
+    let decrypted = Backup::parse(BACKUP).unwrap().decrypt(&secret()).unwrap();
+    assert_eq!(decrypted, (image.index(), image.state));
+}
+
+#[test]
+fn later_commands_replay_on_the_first_image() {
+    let entries = include_str!("golden/format-2/entries.jsonl");
+    let outcomes = include_str!("golden/format-2/outcomes.jsonl");
+    let expected = include_str!("golden/format-2/image.json");
+    let mut image: StateImage = parse(IMAGE);
+    assert_eq!(entries.lines().count(), outcomes.lines().count());
+    for (line, outcome) in entries.lines().zip(outcomes.lines()) {
+        let entry: Entry<TypeConfig> = parse(line);
+        assert_preserves(&entry, line);
+        assert_eq!(image.apply(&entry), parse::<ApplyResult>(outcome));
+    }
+    assert_preserves(&image, expected);
+    assert_eq!(image.state, parse::<StateImage>(expected).state);
+}
+
+/// Real chunks are too large for a golden file, so this spells out their keys and manifest.
+#[tokio::test]
+async fn chunked_snapshot_opens() {
+    let cipher = crate::record_cipher::StateCipher::new(&secret());
+    let mut records = drive_records();
+    let name = "raft/snapshot";
+    let (sequence, snapshot) = cipher.decrypt(name.as_bytes(), &records[name]).unwrap();
+    let (first, second) = snapshot.split_at(snapshot.len() / 2);
+    let [a, b] = [first, second].map(blake3::hash);
+    let manifest = format!("chunks 1\n{{\"id\":171,\"hashes\":[\"{a}\",\"{b}\"]}}");
+    for (key, sequence, value) in [
+        ("snapshot/chunk/00000000000000ab/00000000", 0, first),
+        ("snapshot/chunk/00000000000000ab/00000001", 0, second),
+        (name, sequence, manifest.as_bytes()),
+    ] {
+        let encrypted = cipher.encrypt(key.as_bytes(), sequence, value).unwrap();
+        records.insert(key.to_owned(), encrypted);
+    }
+    assert_drive_yields_image(records).await;
+}

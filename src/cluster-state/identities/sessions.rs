@@ -1,0 +1,217 @@
+//! Which sessions count: all of an owner's can be ended, or those of one kind.
+
+use std::collections::BTreeMap;
+
+use auth::{Owner, Session};
+use serde::{Deserialize, Serialize};
+
+use super::federated::matching_names;
+use super::{CommandError, Identities, IdentityChange};
+use crate::indexed_map::{IndexedMap, IndexedRecord, Usage};
+
+/// So many kinds are told apart for one owner. Beyond, all of their sessions that have a kind end.
+const KINDS_MAX: usize = 256;
+/// The size of all revocations by kind, in bytes. Beyond it, a revocation ends all sessions of its owner.
+const REVOCATION_BYTES_MAX: u64 = 16 << 20;
+/// Stands for all kinds: none has no name.
+const ANY_KIND: &str = "";
+
+/// Whose sessions end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevocationTarget {
+    /// Root's.
+    Root,
+    /// A user's.
+    User(String),
+    /// A guest's, with or without the service in front that knows them.
+    #[serde(rename = "Guest")]
+    Federated(String),
+}
+
+impl RevocationTarget {
+    /// Returns the change that revokes all sessions of this owner.
+    pub(crate) fn revoke_all_change(&self) -> IdentityChange {
+        match self.clone() {
+            Self::Root => IdentityChange::RevokeSessions { owner: None },
+            Self::User(name) => IdentityChange::RevokeSessions { owner: Some(name) },
+            Self::Federated(name) => IdentityChange::RevokeFederatedSessions { name: Some(name) },
+        }
+    }
+
+    pub(crate) fn key(&self) -> String {
+        match self {
+            Self::Root => "root".to_owned(),
+            Self::User(name) => format!("user {name}"),
+            Self::Federated(name) => format!("guest {name}"),
+        }
+    }
+}
+
+/// The entries that ended kinds, packed, by owner and kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub(crate) struct KindRevocations(pub(crate) IndexedMap<BTreeMap<String, u64>>);
+
+impl IndexedRecord for BTreeMap<String, u64> {}
+
+impl Identities {
+    /// What somebody's sessions of a kind must say that count now. `None` if there is no such user.
+    pub fn sessions_since(&self, owner: &Owner, kind: Option<&str>) -> Option<u64> {
+        let owner_epoch = match owner {
+            Owner::Root => self.sessions_since,
+            Owner::User(name) => self.users.get(name)?.sessions_since,
+            Owner::Federated(name, _) => self.federated.sessions_since(name),
+        };
+        Some(
+            owner_epoch.max(
+                kind.and_then(|kind| self.kind_revocations.revoked_at(owner, kind))
+                    .unwrap_or(0),
+            ),
+        )
+    }
+
+    /// Whether a session was not ended. Its owner may be another one of that name by now.
+    pub fn is_session_valid(&self, session: &Session) -> bool {
+        self.sessions_since(&session.owner, session.revoke_type.as_deref())
+            == Some(session.generation)
+    }
+
+    pub(super) fn revoke_kind(
+        &mut self,
+        target: &RevocationTarget,
+        kind: &str,
+        epoch: u64,
+    ) -> Result<(), CommandError> {
+        if matches!(target, RevocationTarget::User(name) if !self.users.contains_key(name)) {
+            return Err(CommandError::NoSuchUser);
+        }
+        if self.revocation_usage().bytes > REVOCATION_BYTES_MAX {
+            // This change records no time.
+            return self.apply(&target.revoke_all_change(), epoch, 0);
+        }
+        let key = target.key();
+        let mut kinds = self
+            .kind_revocations
+            .0
+            .get(&key)
+            .cloned()
+            .unwrap_or_default();
+        kinds.insert(kind.to_owned(), epoch);
+        if kinds.len() > KINDS_MAX {
+            kinds = BTreeMap::from([(ANY_KIND.to_owned(), epoch)]);
+        }
+        self.kind_revocations.0.insert(key, kinds.into());
+        Ok(())
+    }
+
+    /// Returns the number of owners with revocations by kind, and the size of those revocations.
+    pub fn revocation_usage(&self) -> Usage {
+        self.kind_revocations.0.usage()
+    }
+
+    pub(super) fn revoke_sessions(
+        &mut self,
+        user: Option<&str>,
+        epoch: u64,
+    ) -> Result<(), CommandError> {
+        match user {
+            Some(name) => self.user_mut(name)?.sessions_since = epoch,
+            None => self.sessions_since = epoch,
+        }
+        self.kind_revocations
+            .remove(&user.map_or(RevocationTarget::Root, |name| {
+                RevocationTarget::User(name.to_owned())
+            }));
+        Ok(())
+    }
+
+    pub(super) fn revoke_federated_sessions(&mut self, name: Option<&str>, epoch: u64) {
+        self.federated.revoke_sessions(name, epoch);
+        let prefix = RevocationTarget::Federated(name.unwrap_or_default().to_owned()).key();
+        let keys = self
+            .kind_revocations
+            .0
+            .iter_from(&prefix)
+            .map(|(key, _)| key.clone());
+        let matches = |key: &String| *key == prefix || (name.is_none() && key.starts_with(&prefix));
+        for key in keys.take_while(matches).collect::<Vec<_>>() {
+            self.kind_revocations.0.remove(&key);
+        }
+    }
+}
+
+impl KindRevocations {
+    fn revoked_at(&self, owner: &Owner, kind: &str) -> Option<u64> {
+        let names = match owner {
+            Owner::Root => vec![RevocationTarget::Root],
+            Owner::User(name) => vec![RevocationTarget::User(name.clone())],
+            Owner::Federated(name, _) => matching_names(name)
+                .map(|name| RevocationTarget::Federated(name.to_owned()))
+                .collect(),
+        };
+        let kinds = names.iter().filter_map(|target| self.0.get(&target.key()));
+        kinds
+            .flat_map(|kinds| [kinds.get(kind), kinds.get(ANY_KIND)])
+            .flatten()
+            .copied()
+            .max()
+    }
+
+    /// All of their sessions have ended since.
+    pub(super) fn remove(&mut self, target: &RevocationTarget) {
+        self.0.remove(&target.key());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revocations_are_bounded_in_size() {
+        let (mut identities, kind) = (
+            Identities::default(),
+            "k".repeat(REVOCATION_BYTES_MAX as usize / 10),
+        );
+        for epoch in 1..20 {
+            let name = epoch.to_string();
+            identities
+                .revoke_kind(&RevocationTarget::Federated(name.clone()), &kind, epoch)
+                .unwrap();
+            let owner = Owner::Federated(name, [].into());
+            assert_eq!(identities.sessions_since(&owner, Some(&kind)), Some(epoch));
+        }
+        assert!(identities.revocation_usage().bytes < REVOCATION_BYTES_MAX + kind.len() as u64);
+    }
+
+    #[test]
+    fn revoked_kind_stays_revoked_and_other_kinds_stay_valid() {
+        let ann = Owner::Federated("openid=ann".to_owned(), [].into());
+        let since = |identities: &Identities| {
+            [None, Some("a"), Some("b")].map(|kind| identities.sessions_since(&ann, kind).unwrap())
+        };
+        let (mut identities, target) = (
+            Identities::default(),
+            RevocationTarget::Federated("ann".to_owned()),
+        );
+        assert_eq!(
+            identities.revoke_kind(&RevocationTarget::User("ann".to_owned()), "a", 1),
+            Err(CommandError::NoSuchUser)
+        );
+        identities
+            .revoke_kind(&RevocationTarget::Root, "b", 1)
+            .unwrap();
+        identities.revoke_kind(&target, "a", 2).unwrap();
+        assert_eq!(since(&identities), [0, 2, 0]);
+        (0..KINDS_MAX).for_each(|number| {
+            identities
+                .revoke_kind(&target, &number.to_string(), 3)
+                .unwrap()
+        });
+        assert_eq!(since(&identities), [0, 3, 3], "too many to tell apart");
+        identities.revoke_federated_sessions(None, 4);
+        assert_eq!(
+            (since(&identities), identities.kind_revocations.0.len()),
+            ([4; 3], 1)
+        );
+    }
+}

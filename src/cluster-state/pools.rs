@@ -1,0 +1,462 @@
+//! Where the keys of each slot are (decision 0010).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use types::Slot;
+
+use crate::command_error::CommandError;
+use crate::state::{PositionedDrive, State};
+
+/// The homes of slots, and what is to become of pools.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[serde(default)]
+pub struct Pools {
+    /// The home of each slot, a pool by its number; empty if all are at home in the first one.
+    #[serde(rename = "homes")]
+    pub slot_owners: Vec<u16>,
+    /// The slots on the move, and the old home of each.
+    #[serde(rename = "moves")]
+    pub migrations: BTreeMap<u16, u16>,
+    /// The pools that are being emptied, or are empty.
+    pub drained: BTreeSet<u16>,
+    /// Since when, in milliseconds; for people.
+    pub drained_since_ms: BTreeMap<u16, u64>,
+    /// Whether homes are to be given anew.
+    #[serde(rename = "uneven")]
+    pub needs_rebalance: bool,
+    /// Whether an operator wants keys to stay where they are for now.
+    pub stopped: bool,
+    /// Pools that an operator asked to fill. They may receive slots from stronger pools until the
+    /// slots are balanced.
+    pub requested: BTreeSet<u16>,
+    /// Pools whose objects were given up. A number stays here until new drives take it.
+    pub abandoned: BTreeSet<u16>,
+    /// IDs of the drives of all pools that were ever abandoned.
+    pub abandoned_drives: BTreeSet<String>,
+    /// The running or most recent transfer out of each pool.
+    pub transfers: BTreeMap<u16, Transfer>,
+}
+
+/// Progress of a decommission or rebalance, for one source pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct Transfer {
+    /// Slots that have started to leave the pool.
+    pub slots: u64,
+    /// The sum of all reports. A node that crashes loses its last few seconds.
+    pub moved: MigrationStats,
+}
+
+/// What was moved out of a pool during a period.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct MigrationStats {
+    /// Keys.
+    pub objects: u64,
+    /// Their versions, including delete markers.
+    pub versions: u64,
+    /// The size of these versions, without parity.
+    pub bytes: u64,
+    /// Start of the period, in Unix milliseconds.
+    pub from_ms: u64,
+    /// End of the period, in Unix milliseconds.
+    pub until_ms: u64,
+}
+
+impl MigrationStats {
+    /// Returns the length of the period.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.until_ms.saturating_sub(self.from_ms)
+    }
+}
+
+impl Pools {
+    /// Counts the slots that a pool owns.
+    pub fn slots_in(&self, pool: u16) -> usize {
+        match self.slot_owners.is_empty() && pool == 0 {
+            true => usize::from(Slot::COUNT),
+            false => self
+                .slot_owners
+                .iter()
+                .filter(|owner| **owner == pool)
+                .count(),
+        }
+    }
+
+    /// Counts the slots whose keys are moving out of a pool.
+    pub fn slots_leaving(&self, pool: u16) -> usize {
+        self.migrations
+            .values()
+            .filter(|from| **from == pool)
+            .count()
+    }
+
+    /// Checks that the drives of new pools cannot bring back abandoned objects.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::PoolAbandoned`] if they were not erased since their pool was abandoned.
+    pub(crate) fn check_not_abandoned(
+        &self,
+        drives: &[PositionedDrive],
+    ) -> Result<(), CommandError> {
+        let is_abandoned =
+            |positioned: &PositionedDrive| self.abandoned_drives.contains(&positioned.drive);
+        match drives.iter().any(is_abandoned) {
+            true => Err(CommandError::PoolAbandoned),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn record_progress(&mut self, pool: u16, report: MigrationStats) {
+        let sum = &mut self.transfers.entry(pool).or_default().moved;
+        if sum.objects == 0 {
+            sum.from_ms = report.from_ms;
+        }
+        sum.until_ms = sum.until_ms.max(report.until_ms);
+        sum.objects = sum.objects.saturating_add(report.objects);
+        sum.versions = sum.versions.saturating_add(report.versions);
+        sum.bytes = sum.bytes.saturating_add(report.bytes);
+    }
+
+    /// Empties a pool, or does so no more. Says which slots turn back to it.
+    pub(crate) fn drain(
+        &mut self,
+        known: &BTreeSet<u16>,
+        pool: u16,
+        drain: bool,
+    ) -> Result<Vec<u16>, CommandError> {
+        let others = known.iter().filter(|other| **other != pool);
+        let accepts_slots = |other: &&u16| !self.drained.contains(*other);
+        if !known.contains(&pool) || drain && !others.clone().any(|other| accepts_slots(&other)) {
+            return Err(CommandError::NoOtherPool);
+        }
+        if self.abandoned.contains(&pool) {
+            return Err(CommandError::PoolAbandoned);
+        }
+        if self.drained.contains(&pool) != drain {
+            let (slots, moved) = (self.slots_leaving(pool) as u64, MigrationStats::default());
+            self.transfers.insert(pool, Transfer { slots, moved });
+        }
+        if drain {
+            self.needs_rebalance |= self.drained.insert(pool);
+            return Ok(Vec::new());
+        }
+        if !self.drained.remove(&pool) {
+            return Ok(Vec::new());
+        }
+        let leaving = self.migrations.iter().filter(|(_, from)| **from == pool);
+        let leaving: Vec<(u16, u16)> = leaving.map(|(slot, _)| (*slot, pool)).collect();
+        self.needs_rebalance = true;
+        self.requested.insert(pool);
+        Ok(self.start_migrations(&leaving, false))
+    }
+
+    /// Whether nothing is to move. A pool that is being emptied goes before a stop.
+    pub fn is_migration_paused(&self) -> bool {
+        self.stopped
+            && self
+                .drained
+                .iter()
+                .all(|pool| self.is_decommissioned(*pool))
+    }
+
+    /// Whether a pool is drained, and nothing is left there.
+    pub fn is_decommissioned(&self, pool: u16) -> bool {
+        let owns_slots =
+            self.slot_owners.contains(&pool) || self.slot_owners.is_empty() && pool == 0;
+        let has_keys = owns_slots || self.migrations.values().any(|from| *from == pool);
+        self.drained.contains(&pool) && !has_keys
+    }
+
+    /// Whether a slot still has its home in a pool that is to be emptied.
+    pub fn has_slots_in_draining_pool(&self) -> bool {
+        self.slot_owners
+            .iter()
+            .any(|owner| self.drained.contains(owner))
+    }
+
+    /// Gives slots new homes. Says which: one that is on the move can only be turned back. They may have been chosen before
+    /// a pool was drained.
+    pub(crate) fn start_migrations(&mut self, slots: &[(u16, u16)], balanced: bool) -> Vec<u16> {
+        self.slot_owners.resize(usize::from(Slot::COUNT), 0);
+        if self.migrations.is_empty() && !slots.is_empty() {
+            self.transfers.retain(|pool, _| self.drained.contains(pool));
+        }
+        let mut started = Vec::new();
+        for (slot, pool) in slots {
+            let Some(owner) = self.slot_owners.get_mut(usize::from(*slot)) else {
+                continue;
+            };
+            let from = self.migrations.get(slot);
+            if owner == pool || self.drained.contains(pool) || from.is_some_and(|from| from != pool)
+            {
+                continue;
+            }
+            self.transfers.entry(*owner).or_default().slots += 1;
+            self.migrations
+                .insert(*slot, std::mem::replace(owner, *pool));
+            started.push(*slot);
+        }
+        self.needs_rebalance &= !balanced || self.has_slots_in_draining_pool();
+        if !self.needs_rebalance {
+            self.requested.clear();
+        }
+        started
+    }
+
+    /// Slots may have moved among these pools since this was true: each of two may have keys of each. With more than two,
+    /// only what was on the move then is looked for in a second one: `false` says so.
+    pub fn search_both_pools(&mut self, pools: &BTreeSet<u16>) -> bool {
+        let Some((first, last)) = pools.first().zip(pools.last()).filter(|_| pools.len() == 2)
+        else {
+            return pools.len() < 2;
+        };
+        self.slot_owners.resize(usize::from(Slot::COUNT), *first);
+        let other = |owner: &u16| if owner == first { *last } else { *first };
+        self.migrations = (0..).zip(self.slot_owners.iter().map(other)).collect();
+        true
+    }
+
+    pub(crate) fn finish_migrations(&mut self, slots: impl Iterator<Item = u16>) {
+        for slot in slots {
+            self.migrations.remove(&slot);
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn pool_numbers(&self) -> BTreeSet<u16> {
+        self.assignments.keys().map(|(pool, ..)| *pool).collect()
+    }
+
+    /// Whether a pool was abandoned and is still part of the deployment.
+    pub fn is_abandoned(&self, pool: u16) -> bool {
+        self.has_pool(pool) && self.pools.abandoned.contains(&pool)
+    }
+
+    /// Detaches all slots from a pool and returns them. A slot that was moving stays in its other
+    /// pool, which has some of its keys.
+    pub(crate) fn abandon_pool(
+        &mut self,
+        pool: u16,
+        successors: &[u16],
+    ) -> Result<Vec<u16>, CommandError> {
+        let accepts_slots = |other: &u16| {
+            *other != pool && self.has_pool(*other) && !self.pools.drained.contains(other)
+        };
+        if !self.has_pool(pool) || successors.is_empty() || !successors.iter().all(accepts_slots) {
+            return Err(CommandError::NoOtherPool);
+        }
+        let Self {
+            assignments, pools, ..
+        } = self;
+        pools.slot_owners.resize(usize::from(Slot::COUNT), 0);
+        let mut successors = successors.iter().copied().cycle();
+        let mut reassigned = Vec::new();
+        for (slot, owner) in (0..).zip(&mut pools.slot_owners) {
+            if *owner == pool || pools.migrations.get(&slot) == Some(&pool) {
+                let source = pools.migrations.remove(&slot);
+                if *owner == pool {
+                    *owner = source.or_else(|| successors.next()).unwrap_or(pool);
+                }
+                reassigned.push(slot);
+            }
+        }
+        let drives = assignments.iter().filter(|(pos, _)| pos.0 == pool);
+        let drives = drives.map(|(_, assignment)| assignment.drive.clone());
+        pools.abandoned_drives.extend(drives);
+        pools.abandoned.insert(pool);
+        pools.drained.insert(pool);
+        pools.needs_rebalance |= pools.has_slots_in_draining_pool();
+        Ok(reassigned)
+    }
+
+    /// Whether a pool has begun.
+    pub fn has_pool(&self, pool: u16) -> bool {
+        let mut assignments = self
+            .assignments
+            .range((pool, 0, 0)..=(pool, u16::MAX, u8::MAX));
+        assignments.next().is_some()
+    }
+
+    /// Forgets the empty pools that are not named any more.
+    pub(crate) fn remove_unconfigured_pools(&mut self, configured: &BTreeSet<u16>) {
+        let Self {
+            assignments, pools, ..
+        } = self;
+        let known = assignments.keys().map(|(pool, ..)| *pool);
+        let removed =
+            known.filter(|pool| !configured.contains(pool) && pools.is_decommissioned(*pool));
+        let removed: BTreeSet<u16> = removed.collect();
+        assignments.retain(|(pool, ..), _| !removed.contains(pool));
+        pools.drained.retain(|pool| !removed.contains(pool));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Command, PoolChange};
+
+    #[test]
+    fn migrating_slot_can_only_finish_or_reverse() {
+        let mut pools = Pools::default();
+        assert_eq!(
+            pools.start_migrations(&[(3, 1), (4, 0), (5, 1), (9_999, 1)], true),
+            [3, 5]
+        );
+        assert_eq!((pools.slot_owners[3], pools.slot_owners[4]), (1, 0));
+        assert_eq!(pools.migrations, BTreeMap::from([(3, 0), (5, 0)]));
+        assert!(pools.start_migrations(&[(3, 2), (3, 1)], true).is_empty());
+        assert_eq!(pools.start_migrations(&[(3, 0)], true), [3]);
+        assert_eq!(pools.migrations, BTreeMap::from([(3, 1), (5, 0)]));
+        pools.finish_migrations([3, 5].into_iter());
+        assert_eq!(pools.start_migrations(&[(5, 2)], true), [5]);
+        assert_eq!(pools.migrations, BTreeMap::from([(5, 1)]));
+    }
+
+    #[test]
+    fn removes_pool_only_when_empty_and_unconfigured() {
+        let mut state = State::default();
+        let positioned = |pool| crate::state::PositionedDrive {
+            pool,
+            set: 0,
+            index: 0,
+            drive: pool.to_string(),
+        };
+        let grow = PoolChange::Expand {
+            drives: (0..4).map(positioned).collect(),
+            used: false,
+        };
+        let mut apply = |index, change| state.apply(index, &Command::Pools(change)).unwrap();
+        apply(1, grow);
+        for pool in [0, 1, 2] {
+            apply(
+                2,
+                PoolChange::Drain {
+                    pool,
+                    drain: true,
+                    now_ms: 1,
+                },
+            );
+        }
+        // They are on their way out of the first pool.
+        let slots = (0..Slot::COUNT).map(|slot| (slot, 3)).collect();
+        let balanced = true;
+        apply(3, PoolChange::StartMigration { slots, balanced });
+        let pools = BTreeSet::from([1]);
+        let layout = "{}".to_owned();
+        apply(4, PoolChange::SetLayout { layout, pools });
+        let has: Vec<bool> = (0..4).map(|pool| state.has_pool(pool)).collect();
+        assert_eq!(has, [true, true, false, true]);
+    }
+
+    /// Fails if the drives before the one that is refused keep their seats: the pool would be known, with a part of them.
+    #[test]
+    fn rejected_expansion_assigns_no_drives() {
+        let grow = |pool, drives: [&str; 2]| {
+            let positioned = |(index, drive): (u8, &str)| crate::state::PositionedDrive {
+                pool,
+                set: 0,
+                index,
+                drive: drive.to_owned(),
+            };
+            Command::Pools(PoolChange::Expand {
+                drives: (0..).zip(drives).map(positioned).collect(),
+                used: false,
+            })
+        };
+        let mut state = State::default();
+        state.apply(1, &grow(0, ["a", "b"])).unwrap();
+        let before = state.clone();
+        let result = state.apply(2, &grow(1, ["c", "a"]));
+        assert_eq!(result, Err(CommandError::PositionConflict));
+        assert_eq!(state, before);
+        state.apply(3, &grow(1, ["c", "d"])).unwrap();
+        assert!(state.has_pool(1));
+    }
+
+    #[test]
+    fn an_abandoned_pool_loses_its_slots_and_returns_only_on_erased_drives() {
+        let grow = |pool, drive: &str, used| {
+            let (set, index, drive) = (0, 0, drive.to_owned());
+            let drives = vec![PositionedDrive {
+                pool,
+                set,
+                index,
+                drive,
+            }];
+            Command::Pools(PoolChange::Expand { drives, used })
+        };
+        let mut state = State::default();
+        for (pool, drive) in [(0, "a"), (1, "b"), (2, "c")] {
+            state.apply(1, &grow(pool, drive, false)).unwrap();
+        }
+        state
+            .apply(
+                2,
+                &Command::GrantAllSlots {
+                    node: 1,
+                    incarnation: 1,
+                },
+            )
+            .unwrap();
+        // Slots in, entering, leaving and bypassing pool 1.
+        state.pools.slot_owners = vec![1, 1, 0, 2];
+        state.pools.migrations = [(1, 0), (2, 1), (3, 0)].into();
+        let (pool, successors) = (1, vec![2]);
+        let abandon = Command::Pools(PoolChange::Abandon { pool, successors });
+        state.apply(3, &abandon).unwrap();
+        assert_eq!(state.pools.slot_owners[..4], [2, 0, 0, 2]);
+        assert_eq!(state.pools.migrations, [(3, 0)].into());
+        assert!(
+            state.leases[..3]
+                .iter()
+                .all(|it| it.epoch() > state.leases[3].epoch())
+        );
+        let cancelled = state.pools.drain(&[0, 1, 2].into(), 1, false);
+        assert_eq!(cancelled, Err(CommandError::PoolAbandoned));
+        state.remove_unconfigured_pools(&[0, 2].into());
+        for returning in [grow(1, "b", false), grow(1, "b", true)] {
+            assert_eq!(state.apply(4, &returning), Err(CommandError::PoolAbandoned));
+        }
+        state.apply(5, &grow(1, "erased", false)).unwrap();
+        assert!(!state.is_abandoned(1));
+    }
+
+    #[test]
+    fn first_pool_owns_all_slots_initially() {
+        let mut pools = Pools::default();
+        pools.drain(&BTreeSet::from([0, 1]), 0, true).unwrap();
+        assert!(!pools.is_decommissioned(0));
+    }
+
+    #[test]
+    fn plan_made_before_drain_neither_fills_pool_nor_ends_rebalance() {
+        let mut pools = Pools::default();
+        pools.start_migrations(&[(1, 1)], true);
+        pools.drain(&BTreeSet::from([0, 1]), 1, true).unwrap();
+        assert!(pools.start_migrations(&[(2, 1)], true).is_empty());
+        assert!(pools.needs_rebalance);
+    }
+
+    #[test]
+    fn last_active_pool_cannot_be_drained() {
+        let (mut pools, known) = (Pools::default(), BTreeSet::from([0, 1, 2]));
+        assert_eq!(pools.drain(&known, 3, true), Err(CommandError::NoOtherPool));
+        assert_eq!(pools.drain(&known, 0, true), Ok(vec![]));
+        assert!(std::mem::take(&mut pools.needs_rebalance));
+        assert_eq!(pools.drain(&known, 0, true), Ok(vec![]));
+        assert!(!pools.needs_rebalance, "nothing new");
+        assert_eq!(pools.drain(&known, 1, true), Ok(vec![]));
+        assert_eq!(pools.drain(&known, 2, true), Err(CommandError::NoOtherPool));
+        pools.start_migrations(&[(7, 2), (8, 2), (9, 2)], true);
+        assert_eq!(
+            pools.drain(&known, 0, false),
+            Ok(vec![7, 8, 9]),
+            "they turn back"
+        );
+        assert!(pools.needs_rebalance && pools.slot_owners[7..10] == [0; 3]);
+        assert_eq!(pools.drain(&known, 2, true), Ok(vec![]));
+    }
+}

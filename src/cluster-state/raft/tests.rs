@@ -1,0 +1,327 @@
+//! Tests of log and state machine on drives in memory, whose power is cut after every call.
+
+use drive::{Fault, MemoryDrive};
+use openraft::storage::RaftLogStorageExt;
+use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
+
+use super::*;
+use crate::record_cipher::StateCipher;
+use crate::secret::ClusterSecret;
+
+#[derive(Clone)]
+struct Drives([MemoryDrive; 3]);
+
+impl Drives {
+    fn new() -> Self {
+        Self([0, 1, 2].map(|drive_index| MemoryDrive::at(0, drive_index)))
+    }
+
+    /// Has these be away, and no others.
+    fn set_offline(&self, drive_indexes: &[usize]) {
+        self.0
+            .iter()
+            .for_each(|memory_drive| memory_drive.clear_fault(Fault::Offline));
+        drive_indexes
+            .iter()
+            .for_each(|drive_index| self.0[*drive_index].inject_fault(Fault::Offline));
+    }
+
+    /// What a start finds after a power cut.
+    async fn crash_and_reopen(&self) -> (Mirror, Records) {
+        self.0.iter().for_each(MemoryDrive::crash);
+        let drives = self
+            .0
+            .iter()
+            .map(|memory_drive| Arc::new(memory_drive.clone()) as _)
+            .collect();
+        let cipher = StateCipher::new(&ClusterSecret::from_bytes([7; 32]));
+        Mirror::open(drives, cipher).await.unwrap()
+    }
+
+    async fn open(&self) -> (LogStore, StateMachine) {
+        let (mirror, records) = self.crash_and_reopen().await;
+        open(mirror, &records).unwrap()
+    }
+}
+
+/// A log or a machine. After each change the power is cut, and the drives must hold what it holds.
+struct CrashChecked<T>(T, Drives);
+
+impl CrashChecked<LogStore> {
+    /// The suite leaves holes in logs, which no start accepts: so records are compared.
+    async fn check_durable(&self) -> Result<(), RaftStorageError> {
+        let (_, mut records) = self.1.crash_and_reopen().await;
+        let log = self.0.log.read();
+        assert_eq!(
+            records.remove(VOTE),
+            log.vote.as_ref().map(encode).transpose()?
+        );
+        assert_eq!(
+            records.remove(PURGED),
+            log.purged.as_ref().map(encode).transpose()?
+        );
+        for (index, entry) in &log.entries {
+            assert_eq!(records.remove(&entry_name(*index)), Some(encode(entry)?));
+        }
+        assert!(!records.keys().any(|name| name.starts_with(ENTRY)));
+        Ok(())
+    }
+}
+
+impl RaftLogReader<TypeConfig> for CrashChecked<LogStore> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry<TypeConfig>>, RaftStorageError> {
+        self.0.try_get_log_entries(range).await
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for CrashChecked<LogStore> {
+    type LogReader = LogStore;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
+        self.0.get_log_state().await
+    }
+
+    async fn get_log_reader(&mut self) -> LogStore {
+        self.0.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
+        self.0.save_vote(vote).await.and(self.check_durable().await)
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
+        self.0.read_vote().await
+    }
+
+    async fn save_committed(
+        &mut self,
+        committed: Option<LogId<u64>>,
+    ) -> Result<(), RaftStorageError> {
+        self.0
+            .save_committed(committed)
+            .await
+            .and(self.check_durable().await)
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, RaftStorageError> {
+        self.0.read_committed().await
+    }
+
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        done: LogFlushed<TypeConfig>,
+    ) -> Result<(), RaftStorageError>
+    where
+        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+    {
+        self.0
+            .append(entries, done)
+            .await
+            .and(self.check_durable().await)
+    }
+
+    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), RaftStorageError> {
+        self.0.truncate(from).await.and(self.check_durable().await)
+    }
+
+    async fn purge(&mut self, through: LogId<u64>) -> Result<(), RaftStorageError> {
+        // The suite purges without snapshots.
+        self.0.snapshot_end.send_replace(Some(through.index + 1));
+        self.0.purge(through).await.and(self.check_durable().await)
+    }
+}
+
+impl CrashChecked<StateMachine> {
+    /// What was applied since the snapshot is applied again from the log.
+    async fn check_durable(&self) {
+        let (mirror, records) = self.1.crash_and_reopen().await;
+        let started = StateMachine::new(mirror, &records).unwrap();
+        let [on_disk, in_memory] =
+            [&started, &self.0].map(|it| it.stored.read().as_ref().map(|it| it.record.clone()));
+        assert_eq!(on_disk, in_memory);
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for CrashChecked<StateMachine> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
+        let built = self.0.build_snapshot().await;
+        self.check_durable().await;
+        built
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for CrashChecked<StateMachine> {
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(
+        &mut self,
+    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), RaftStorageError> {
+        self.0.applied_state().await
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
+    where
+        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+    {
+        let applied = self.0.apply(entries).await;
+        self.check_durable().await;
+        applied
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        Self(self.0.clone(), self.1.clone())
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, RaftStorageError> {
+        self.0.begin_receiving_snapshot().await
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<u64, BasicNode>,
+        snapshot: Box<SnapshotData>,
+    ) -> Result<(), RaftStorageError> {
+        self.0.install_snapshot(meta, snapshot).await?;
+        self.check_durable().await;
+        Ok(())
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
+        self.0.get_current_snapshot().await
+    }
+}
+
+struct MemoryStoreBuilder;
+
+impl StoreBuilder<TypeConfig, CrashChecked<LogStore>, CrashChecked<StateMachine>, ()>
+    for MemoryStoreBuilder
+{
+    async fn build(
+        &self,
+    ) -> Result<((), CrashChecked<LogStore>, CrashChecked<StateMachine>), RaftStorageError> {
+        let drives = Drives::new();
+        let (log, machine) = drives.open().await;
+        Ok((
+            (),
+            CrashChecked(log, drives.clone()),
+            CrashChecked(machine, drives),
+        ))
+    }
+}
+
+#[test]
+fn passes_openraft_storage_suite() {
+    Suite::test_all(MemoryStoreBuilder).unwrap();
+}
+
+#[tokio::test]
+async fn stale_drive_does_not_restore_truncated_entries() {
+    let drives = Drives::new();
+    let (mut log, machine) = drives.open().await;
+    machine.save_joining(true).await.unwrap();
+    let entries = (0..4).map(|index| blank_ent(1, 1, index));
+    log.blocking_append(entries).await.unwrap();
+    drives.set_offline(&[2]);
+    machine.save_joining(false).await.unwrap();
+    log.truncate(log_id(1, 1, 1)).await.unwrap();
+    log.blocking_append([blank_ent(2, 1, 1)]).await.unwrap();
+    drives.set_offline(&[]);
+    assert_eq!(drives.open().await.0.last(), Some(log_id(2, 1, 1)));
+    assert!(!needs_join(&drives.crash_and_reopen().await.1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn purge_waits_for_durable_snapshot() {
+    let intact = encode(&StateImage::default()).unwrap();
+    for (image, purged) in [(intact, Some(log_id(1, 1, 9))), (b"torn".to_vec(), None)] {
+        let drives = Drives::new();
+        let (mut log, mut machine) = drives.open().await;
+        log.blocking_append([blank_ent(1, 1, 0)]).await.unwrap();
+        let meta = SnapshotMeta {
+            last_log_id: Some(log_id(1, 1, 9)),
+            ..SnapshotMeta::default()
+        };
+        let install = async {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            assert_eq!(drives.open().await.0.log.read().purged, None);
+            let image = Box::new(SnapshotData::Receiving(Cursor::new(image)));
+            machine.install_snapshot(&meta, image).await
+        };
+        let (purge_result, installed) = tokio::join!(log.purge(log_id(1, 1, 9)), install);
+        assert_eq!(
+            [purge_result.is_ok(), installed.is_ok()],
+            [purged.is_some(); 2]
+        );
+        assert_eq!(drives.open().await.0.log.read().purged, purged);
+    }
+}
+
+#[tokio::test]
+async fn minority_write_does_not_supersede_writes_after_restart() {
+    let drives = Drives::new();
+    drives
+        .open()
+        .await
+        .0
+        .save_vote(&Vote::new(1, 1))
+        .await
+        .unwrap();
+    let (mut log, _) = drives.open().await;
+    drives.set_offline(&[1, 2]);
+    for _ in 0..5 {
+        log.save_vote(&Vote::new(2, 1)).await.unwrap_err();
+    }
+    drives.set_offline(&[0]);
+    drives
+        .open()
+        .await
+        .0
+        .save_vote(&Vote::new(3, 1))
+        .await
+        .unwrap();
+    drives.set_offline(&[]);
+    assert_eq!(
+        drives.open().await.0.read_vote().await,
+        Ok(Some(Vote::new(3, 1)))
+    );
+}
+
+#[tokio::test]
+async fn a_large_batch_is_appended_whole_and_sent_in_parts() {
+    let entry = |index| Entry {
+        log_id: log_id(1, 1, index),
+        payload: openraft::EntryPayload::Normal(Command::SetBucketPolicy {
+            name: "bucket".to_owned(),
+            policy: Some("x".repeat(100 << 10)),
+        }),
+    };
+    let drives = Drives::new();
+    let (mut log, _) = drives.open().await;
+    log.blocking_append((0..12).map(entry)).await.unwrap();
+    let (mut log, _) = drives.open().await;
+    assert_eq!(log.last(), Some(log_id(1, 1, 11)));
+    assert_eq!(log.limited_get_log_entries(0, 12).await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_purge_removes_entries_that_a_stale_drive_brought_back() {
+    let drives = Drives::new();
+    let (mut log, _) = drives.open().await;
+    let entries = (0..4).map(|index| blank_ent(1, 1, index));
+    log.blocking_append(entries).await.unwrap();
+    for (offline, through) in [(&[2][..], 1), (&[], 2)] {
+        drives.set_offline(offline);
+        let (mut log, _) = drives.open().await;
+        log.snapshot_end.send_replace(Some(4));
+        log.purge(log_id(1, 1, through)).await.unwrap();
+    }
+    let (_, records) = drives.crash_and_reopen().await;
+    let entries = records.keys().filter(|name| name.starts_with(ENTRY));
+    assert_eq!(entries.count(), 1);
+}

@@ -1,0 +1,320 @@
+//! The root credential, and how it becomes another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use types::Epoch;
+
+use crate::command::Command;
+use crate::command_error::CommandError;
+use crate::credential::Credential;
+use crate::error::ProposeError;
+use crate::handle::ClusterState;
+use crate::identities::IdentityChange;
+use crate::state::State;
+
+/// The most revoked root credentials that the cluster state keeps, which bounds its size. At this
+/// limit the environment can no longer change root, because it could reinstate a dropped one.
+const REVOKED_ROOTS_MAX: usize = 4096;
+
+/// The root credentials that the nodes were started with (decision 0035).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootVotes {
+    /// What each node presented at its last start.
+    presented: BTreeMap<u64, Credential>,
+    /// The last credential that a majority presented.
+    agreed: Option<Credential>,
+    /// The credential that was in effect while `agreed` was a revoked one. Rolling the
+    /// configuration back restores this credential instead of the revoked one.
+    displaced: Option<Credential>,
+    /// Whether the next node to start decides alone.
+    recovered: bool,
+}
+
+impl RootVotes {
+    /// Lets the recovered node decide: empty peers cannot join while root is outdated.
+    pub(crate) fn reset_after_recovery(&mut self) {
+        self.presented.clear();
+        self.recovered = true;
+    }
+}
+
+impl ClusterState {
+    /// Records this node's configured root credential, which takes effect once a majority of the
+    /// nodes has presented it. Nodes of a pool that is still being added do not count.
+    pub fn present_root(
+        &self,
+        credential: Credential,
+    ) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
+        let own = (self.is_single_node() || self.is_in_active_pool(self.node)).then_some(self.node);
+        let others = self.peers().into_iter().map(|(node, _)| node);
+        self.propose(Command::RotateRoot(Box::new(Command::PresentRoot {
+            node: self.node,
+            credential,
+            electorate: others.chain(own).collect(),
+        })))
+    }
+}
+
+impl State {
+    /// Whether a rotation may have revoked this root credential.
+    pub fn is_root_revoked(&self, credential: &Credential) -> bool {
+        self.revoked_roots.len() >= REVOKED_ROOTS_MAX || self.revoked_roots.contains(credential)
+    }
+
+    /// Whether `credential` is not revoked and differs from what `node` presented last.
+    pub fn is_root_newly_configured(&self, node: u64, credential: &Credential) -> bool {
+        !self.is_root_revoked(credential)
+            && self.root_votes.presented.get(&node) != Some(credential)
+    }
+
+    /// Whether a user or service account has this access key.
+    pub fn is_name_taken(&self, name: &str) -> bool {
+        self.identities.users.contains_key(name)
+            || self.identities.service_accounts.contains_key(name)
+    }
+
+    /// Returns the names of root's access keys, including disabled and expired ones.
+    pub fn root_access_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.identities.service_accounts.values();
+        keys.filter(|key| key.owner.is_none())
+            .map(|key| key.credential.access_key.as_str())
+    }
+
+    /// Applies [`Command::RotateRoot`].
+    pub(crate) fn rotate_root(
+        &mut self,
+        index: u64,
+        command: &Command,
+    ) -> Result<(), CommandError> {
+        let previous = self.root.clone();
+        self.apply(index, command)?;
+        if previous.is_none() || previous == self.root {
+            return Ok(());
+        }
+        let change = IdentityChange::RevokeSessions { owner: None };
+        self.apply(index, &Command::Identity { change, now_ms: 0 })
+    }
+
+    /// Applies [`Command::PresentRoot`]. The vote is recorded even if the name is refused.
+    pub(crate) fn present_root(
+        &mut self,
+        node: u64,
+        credential: &Credential,
+        electorate: &BTreeSet<u64>,
+    ) -> Result<(), CommandError> {
+        let votes = &mut self.root_votes;
+        votes.presented.insert(node, credential.clone());
+        let decides_alone = std::mem::take(&mut votes.recovered) || self.root.is_none();
+        let agrees = |node: &&u64| votes.presented.get(node) == Some(credential);
+        if !decides_alone && 2 * electorate.iter().filter(agrees).count() <= electorate.len() {
+            return Ok(());
+        }
+        let next = match self.is_root_revoked(credential) {
+            true => self
+                .root_votes
+                .displaced
+                .clone()
+                .or_else(|| self.root.clone()),
+            false => Some(credential.clone()),
+        };
+        if next
+            .as_ref()
+            .is_some_and(|next| self.is_name_taken(&next.access_key))
+        {
+            return Err(CommandError::NameTaken);
+        }
+        let replaced = std::mem::replace(&mut self.root, next);
+        let previous = self.root_votes.agreed.replace(credential.clone());
+        if previous.is_some_and(|previous| self.is_root_revoked(&previous)) {
+            self.root_votes.displaced = replaced;
+        }
+        Ok(())
+    }
+
+    /// Root gets another name or secret. A value of the environment that was replaced is not taken again: nodes that are
+    /// started one by one would change it to and fro. `replaces` is the one that this change was made with, if that must
+    /// still be root's: whoever knows an old one has no say any more.
+    pub(crate) fn change_root(
+        &mut self,
+        credential: &Credential,
+        from_environment: bool,
+        replaces: Option<&Credential>,
+    ) -> Result<(), CommandError> {
+        if replaces.is_some() && replaces != self.root.as_ref() {
+            return Err(CommandError::Conflict);
+        }
+        if self.root.as_ref() == Some(credential) {
+            return Ok(());
+        }
+        let is_full = self.revoked_roots.len() >= REVOKED_ROOTS_MAX;
+        if from_environment && self.is_root_revoked(credential) {
+            return Err(CommandError::Superseded);
+        }
+        if self.is_name_taken(&credential.access_key) {
+            return Err(CommandError::NameTaken);
+        }
+        self.root_votes.displaced = None;
+        let old = self.root.replace(credential.clone());
+        self.revoked_roots.retain(|old| old != credential);
+        self.revoked_roots.extend(old.filter(|_| !is_full));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn credential(secret: &str) -> Credential {
+        Credential {
+            access_key: "root".into(),
+            secret_key: secret.into(),
+        }
+    }
+
+    fn set(secret: &str, from_environment: bool, replaces: Option<&str>) -> Command {
+        Command::SetRoot {
+            credential: credential(secret),
+            from_environment,
+            replaces: replaces.map(credential),
+        }
+    }
+
+    /// Starts `node` of a cluster of `nodes` with a password; returns the one in effect.
+    fn start(state: &mut State, (node, nodes): (u64, u64), secret: &str) -> String {
+        let electorate = (1..=nodes).collect();
+        state
+            .present_root(node, &credential(secret), &electorate)
+            .unwrap();
+        state.root.clone().unwrap().secret_key
+    }
+
+    #[test]
+    fn root_sessions_end_only_when_a_new_entry_replaces_the_credential() {
+        let rotate = |command| Command::RotateRoot(Box::new(command));
+        let present = |node, secret| {
+            rotate(Command::PresentRoot {
+                node,
+                credential: credential(secret),
+                electorate: [1, 2, 3].into(),
+            })
+        };
+        let mut state = State::default();
+        let steps = [
+            (present(1, "first"), 0),
+            (present(2, "first"), 0),
+            (present(1, "second"), 0),
+            (present(2, "second"), 4),
+            (present(3, "second"), 4),
+            (rotate(set("third", false, Some("first"))), 4),
+            (rotate(set("third", false, Some("second"))), 7),
+            (set("from an earlier build", false, None), 7),
+        ];
+        for (index, (command, ended_at)) in (1..).zip(steps) {
+            let _ = state.apply(index, &command);
+            assert_eq!(state.identities.sessions_since, ended_at, "entry {index}");
+        }
+    }
+
+    #[test]
+    fn environment_changes_root_only_with_a_majority() {
+        let mut state = State::default();
+        for (node, configured, expected) in [
+            (1, "old", "old"),
+            (4, "old", "old"),
+            (1, "new", "old"),
+            (1, "new", "old"),
+            (2, "new", "old"),
+            (5, "new", "old"),
+            (3, "new", "new"),
+            (1, "old", "new"),
+            (2, "old", "old"),
+        ] {
+            assert_eq!(start(&mut state, (node, 4), configured), expected);
+        }
+    }
+
+    #[test]
+    fn rollback_to_a_revoked_password_restores_the_rotated_one() {
+        let mut state = State::default();
+        start(&mut state, (1, 1), "leaked");
+        for rotated in ["first", "second"] {
+            state.apply(1, &set(rotated, false, None)).unwrap();
+            assert_eq!(start(&mut state, (1, 1), "leaked"), rotated);
+            assert_eq!(start(&mut state, (1, 1), "typo"), "typo");
+            assert_eq!(start(&mut state, (1, 1), "another"), "another");
+            assert_eq!(start(&mut state, (1, 1), "leaked"), rotated);
+        }
+    }
+
+    #[test]
+    fn only_the_first_start_after_recovery_decides_alone() {
+        let mut state = State::default();
+        start(&mut state, (1, 4), "old");
+        state.root_votes.reset_after_recovery();
+        assert_eq!(start(&mut state, (1, 4), "new"), "new");
+        assert_eq!(start(&mut state, (2, 4), "typo"), "new");
+    }
+
+    #[test]
+    fn environment_cannot_reinstate_revoked_credential() {
+        let mut state = State::default();
+        state.apply(1, &set("one", true, None)).unwrap();
+        state.apply(2, &set("two", true, None)).unwrap();
+        let again = state.apply(3, &set("one", true, None));
+        assert_eq!(again, Err(CommandError::Superseded));
+        assert_eq!(state.root, Some(credential("two")));
+        state.apply(4, &set("one", false, None)).unwrap();
+        assert_eq!(
+            state.root,
+            Some(credential("one")),
+            "an operator's word counts"
+        );
+    }
+
+    #[test]
+    fn old_credential_cannot_replace_current_one() {
+        let mut state = State::default();
+        state.apply(1, &set("one", true, None)).unwrap();
+        state.apply(2, &set("two", false, Some("one"))).unwrap();
+        for secret in ["three", "two"] {
+            let late = state.apply(3, &set(secret, false, Some("one")));
+            assert_eq!(late, Err(CommandError::Conflict), "{secret}");
+        }
+        assert_eq!(state.root, Some(credential("two")));
+    }
+
+    #[test]
+    fn credentials_stay_revoked_when_revocation_list_is_full() {
+        let mut state = State::default();
+        for number in 0..REVOKED_ROOTS_MAX + 10 {
+            let secret = number.to_string();
+            state.apply(1, &set(&secret, false, None)).unwrap();
+        }
+        assert_eq!(state.revoked_roots.len(), REVOKED_ROOTS_MAX);
+        for secret in ["7".to_owned(), (REVOKED_ROOTS_MAX + 1).to_string()] {
+            let old = state.apply(2, &set(&secret, true, None));
+            assert_eq!(old, Err(CommandError::Superseded), "{secret}");
+        }
+    }
+
+    #[test]
+    fn root_does_not_take_the_name_of_a_user() {
+        let mut state = State::default();
+        let mut user = credential("a");
+        user.access_key = "eve".into();
+        let change = IdentityChange::SetUser {
+            credential: user.clone(),
+            enabled: true,
+        };
+        let now_ms = 1;
+        state
+            .apply(1, &Command::Identity { change, now_ms })
+            .unwrap();
+        user.secret_key = "b".into();
+        let taken = state.change_root(&user, true, None);
+        assert_eq!(taken, Err(CommandError::NameTaken));
+    }
+}

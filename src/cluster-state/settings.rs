@@ -1,0 +1,149 @@
+//! What operators set for all nodes while these run. What a setting means, nobody here knows.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command_error::CommandError;
+
+/// So many revisions are remembered.
+const HISTORY_MAX: usize = 20;
+/// The longest text: with all revisions it must fit into a snapshot.
+const TEXT_LEN_MAX: usize = 16 << 10;
+
+/// All settings, and what they were.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct Settings {
+    /// Those that count.
+    #[serde(rename = "now")]
+    pub current: Revision,
+    /// Those that were set, the oldest first.
+    pub history: Vec<Revision>,
+}
+
+/// The settings as they were set once. There may be secrets among them.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct Revision {
+    /// The entry that set them, packed; 0 if nobody ever did.
+    pub id: u64,
+    /// When that was, in milliseconds; for people.
+    pub since_ms: u64,
+    /// The settings, as operators write them.
+    pub text: String,
+}
+
+impl fmt::Debug for Revision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Revision")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A change of settings. Variants are only ever added.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SettingsChange {
+    /// They become these, made of those that `revision` names.
+    Set(Revision),
+    /// A revision is forgotten, or all are.
+    #[serde(rename = "Forget")]
+    ClearHistory(Option<u64>),
+}
+
+impl Settings {
+    pub(crate) fn apply(
+        &mut self,
+        change: &SettingsChange,
+        id: u64,
+        now_ms: u64,
+    ) -> Result<(), CommandError> {
+        match change {
+            SettingsChange::Set(new) if new.id != self.current.id => Err(CommandError::Conflict),
+            SettingsChange::Set(new) if new.text.len() > TEXT_LEN_MAX => Err(CommandError::Full),
+            SettingsChange::Set(new) => {
+                self.current = Revision {
+                    id,
+                    since_ms: now_ms,
+                    text: new.text.clone(),
+                };
+                let extra = (self.history.len() + 1).saturating_sub(HISTORY_MAX);
+                self.history.drain(..extra);
+                self.history.push(self.current.clone());
+                Ok(())
+            }
+            SettingsChange::ClearHistory(None) => {
+                self.history.clear();
+                Ok(())
+            }
+            SettingsChange::ClearHistory(Some(id)) => {
+                let len_before = self.history.len();
+                self.history.retain(|revision| revision.id != *id);
+                let removed = self.history.len() < len_before;
+                removed.then_some(()).ok_or(CommandError::NoSuchRevision)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(replaces: u64, text: &str) -> SettingsChange {
+        SettingsChange::Set(Revision {
+            id: replaces,
+            since_ms: 0,
+            text: text.to_owned(),
+        })
+    }
+
+    #[test]
+    fn only_one_of_two_concurrent_changes_applies() {
+        let mut settings = Settings::default();
+        settings.apply(&set(0, "a"), 7, 1).unwrap();
+        assert_eq!(
+            settings.apply(&set(0, "b"), 8, 2),
+            Err(CommandError::Conflict)
+        );
+        settings.apply(&set(7, "b"), 9, 3).unwrap();
+        assert_eq!(
+            (settings.current.text.as_str(), settings.current.since_ms),
+            ("b", 3)
+        );
+        let long = "x".repeat(TEXT_LEN_MAX + 1);
+        assert_eq!(
+            settings.apply(&set(9, &long), 10, 4),
+            Err(CommandError::Full)
+        );
+    }
+
+    #[test]
+    fn history_keeps_recent_revisions_until_cleared() {
+        let mut settings = Settings::default();
+        for id in 1..=HISTORY_MAX as u64 + 5 {
+            settings.apply(&set(id - 1, "a"), id, 1).unwrap();
+        }
+        let history_ids = |settings: &Settings| -> Vec<u64> {
+            settings
+                .history
+                .iter()
+                .map(|revision| revision.id)
+                .collect()
+        };
+        assert_eq!(history_ids(&settings), (6..=25).collect::<Vec<_>>());
+        let clear = SettingsChange::ClearHistory(Some(6));
+        settings.apply(&clear, 30, 1).unwrap();
+        let again = settings.apply(&clear, 31, 1);
+        assert_eq!(again, Err(CommandError::NoSuchRevision));
+        settings
+            .apply(&SettingsChange::ClearHistory(None), 32, 1)
+            .unwrap();
+        assert_eq!((history_ids(&settings), settings.current.id), (vec![], 25));
+    }
+
+    #[test]
+    fn debug_output_omits_settings_text() {
+        let output = format!("{:?}", set(1, "client_secret=hush"));
+        assert!(!output.contains("hush"), "{output}");
+    }
+}

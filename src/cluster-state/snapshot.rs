@@ -1,0 +1,249 @@
+//! Encoding of snapshots: JSON, compressed with gzip if it is large.
+
+use std::io::{self, Cursor, Read, SeekFrom, Write};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::bufread::GzDecoder;
+use flate2::write::GzEncoder;
+use openraft::storage::Snapshot;
+use openraft::{BasicNode, SnapshotMeta};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
+
+use crate::error::Error;
+use crate::raft::TypeConfig;
+use crate::view::StateImage;
+
+/// JSON up to this many bytes is neither compressed nor processed on a separate thread.
+const SMALL_LEN_MAX: usize = 1 << 20;
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+/// The fastest level that still shrinks random text, such as keys.
+const GZIP_LEVEL: u32 = 2;
+
+/// Runs `work`, which processes about `len` bytes of JSON, without blocking the async runtime.
+pub(crate) async fn offload<T: Send + 'static>(
+    len: usize,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    if len <= SMALL_LEN_MAX {
+        return work();
+    }
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(Error::snapshot)?
+}
+
+/// Buffers JSON, and compresses it as it goes once it exceeds [`SMALL_LEN_MAX`].
+#[derive(Default)]
+struct Encoder {
+    buffer: Vec<u8>,
+    gzip: Option<GzEncoder<Vec<u8>>>,
+}
+
+impl Write for Encoder {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() > SMALL_LEN_MAX {
+            let new = || GzEncoder::new(Vec::new(), Compression::new(GZIP_LEVEL));
+            self.gzip.get_or_insert_with(new).write_all(&self.buffer)?;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Serialises an image or a state.
+pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    let mut encoder = Encoder::default();
+    serde_json::to_writer(&mut encoder, value).map_err(Error::snapshot)?;
+    let Some(mut gzip) = encoder.gzip else {
+        return Ok(encoder.buffer);
+    };
+    gzip.write_all(&encoder.buffer).map_err(Error::snapshot)?;
+    gzip.finish().map_err(Error::snapshot)
+}
+
+/// Reverses [`encode`]. Also reads plain JSON of any size, as earlier builds wrote it.
+pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
+    if !encoded.starts_with(GZIP_MAGIC) {
+        return serde_json::from_slice(encoded).map_err(Error::snapshot);
+    }
+    let mut json = Vec::new();
+    let read = GzDecoder::new(encoded).read_to_end(&mut json);
+    read.map_err(Error::snapshot)?;
+    serde_json::from_slice(&json).map_err(Error::snapshot)
+}
+
+/// Returns the uncompressed length of the output of [`encode`] (RFC 1952, 2.3.1: `ISIZE`).
+pub(crate) fn json_len(encoded: &[u8]) -> usize {
+    match encoded.last_chunk() {
+        Some(len) if encoded.starts_with(GZIP_MAGIC) => u32::from_le_bytes(*len) as usize,
+        _ => encoded.len(),
+    }
+}
+
+/// An encoded snapshot. Clones share their bytes.
+#[derive(Clone)]
+pub(crate) struct EncodedSnapshot {
+    pub(crate) meta: SnapshotMeta<u64, BasicNode>,
+    /// What the drives store: `meta` as one line of JSON, followed by `image`.
+    pub(crate) record: Bytes,
+    /// The encoded [`Image`].
+    pub(crate) image: Bytes,
+}
+
+impl EncodedSnapshot {
+    pub(crate) fn new(meta: SnapshotMeta<u64, BasicNode>, image: &[u8]) -> Result<Self, Error> {
+        let line = serde_json::to_vec(&meta).map_err(Error::snapshot)?;
+        let record = Bytes::from([&line[..], b"\n", image].concat());
+        Ok(Self {
+            meta,
+            image: record.slice(line.len() + 1..),
+            record,
+        })
+    }
+
+    pub(crate) fn build(image: &StateImage) -> Result<Self, Error> {
+        let encoded = encode(image)?;
+        // Two nodes may encode one image differently. A receiver must not mix their bytes.
+        let snapshot_id = format!("{:016x}-{}", image.index(), blake3::hash(&encoded));
+        let meta = SnapshotMeta {
+            last_log_id: image.last,
+            last_membership: image.membership.clone(),
+            snapshot_id,
+        };
+        Self::new(meta, &encoded)
+    }
+
+    pub(crate) fn read(record: Bytes) -> Result<Self, Error> {
+        /// The first format: one document, with each byte of the image as a number.
+        #[derive(Deserialize)]
+        struct Document {
+            meta: SnapshotMeta<u64, BasicNode>,
+            image: Vec<u8>,
+        }
+        let Some(end) = record.iter().position(|byte| *byte == b'\n') else {
+            let old: Document = serde_json::from_slice(&record).map_err(Error::snapshot)?;
+            return Self::new(old.meta, &old.image);
+        };
+        Ok(Self {
+            meta: serde_json::from_slice(&record[..end]).map_err(Error::snapshot)?,
+            image: record.slice(end + 1..),
+            record,
+        })
+    }
+
+    pub(crate) fn into_snapshot(self) -> Snapshot<TypeConfig> {
+        Snapshot {
+            meta: self.meta,
+            snapshot: Box::new(SnapshotData::Complete(Cursor::new(self.image))),
+        }
+    }
+}
+
+/// An encoded image as Raft sends and receives it. Sending does not copy the whole image.
+pub(crate) enum SnapshotData {
+    Complete(Cursor<Bytes>),
+    Receiving(Cursor<Vec<u8>>),
+}
+
+impl SnapshotData {
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Complete(cursor) => cursor.into_inner(),
+            Self::Receiving(cursor) => cursor.into_inner().into(),
+        }
+    }
+}
+
+impl AsyncRead for SnapshotData {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Complete(cursor) => Pin::new(cursor).poll_read(context, buffer),
+            Self::Receiving(cursor) => Pin::new(cursor).poll_read(context, buffer),
+        }
+    }
+}
+
+impl AsyncSeek for SnapshotData {
+    fn start_seek(self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
+        match self.get_mut() {
+            Self::Complete(cursor) => Pin::new(cursor).start_seek(position),
+            Self::Receiving(cursor) => Pin::new(cursor).start_seek(position),
+        }
+    }
+
+    fn poll_complete(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        Poll::Ready(Ok(match self.get_mut() {
+            Self::Complete(cursor) => cursor.position(),
+            Self::Receiving(cursor) => cursor.position(),
+        }))
+    }
+}
+
+impl AsyncWrite for SnapshotData {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Poll::Ready(match self.get_mut() {
+            Self::Complete(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Receiving(cursor) => Write::write(cursor, bytes),
+        })
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_current_and_legacy_snapshot_records() {
+        let stored = EncodedSnapshot::new(SnapshotMeta::default(), b"{\"a\":\n1}").unwrap();
+        let legacy = serde_json::json!({"meta": stored.meta, "image": stored.image.to_vec()});
+        let legacy = serde_json::to_vec(&legacy).unwrap();
+        for record in [stored.record.clone(), legacy.into()] {
+            let read = EncodedSnapshot::read(record).unwrap();
+            assert_eq!(
+                (read.meta, read.image),
+                (stored.meta.clone(), stored.image.clone())
+            );
+        }
+    }
+
+    #[test]
+    fn only_large_values_are_compressed_and_all_decode() {
+        for len in [2, SMALL_LEN_MAX, SMALL_LEN_MAX + 1, 2 * SMALL_LEN_MAX + 9] {
+            let text = "x".repeat(len - 2);
+            let encoded = encode(&text).unwrap();
+            assert_eq!(encoded.len() < len, len > SMALL_LEN_MAX);
+            assert_eq!(json_len(&encoded), len);
+            assert!(decode::<String>(&encoded).unwrap() == text);
+            assert!(decode::<String>(&encoded[..encoded.len() - 1]).is_err());
+        }
+    }
+}

@@ -1,0 +1,544 @@
+//! The state that the log adds up to. Deterministic: no clock, no randomness, ordered maps only.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use types::{Epoch, Slot};
+
+use crate::buckets::Bucket;
+use crate::command::{Command, LeaseGrant, PoolChange};
+use crate::command_error::CommandError;
+use crate::credential::Credential;
+use crate::identities::{Identities, IdentityChange};
+use crate::indexed_map::IndexedMap;
+use crate::keys::MasterKeyState;
+use crate::node_ca::NodeCa;
+use crate::pools::Pools;
+use crate::root::RootVotes;
+use crate::session_keys::SessionKeys;
+use crate::settings::Settings;
+use crate::shared::Shared;
+
+/// A drive's place.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PositionedDrive {
+    /// The pool, from 0.
+    pub pool: u16,
+    /// The set within the pool.
+    pub set: u16,
+    /// The place within the set.
+    #[serde(rename = "place")]
+    pub index: u8,
+    /// The drive's id, in UUID form.
+    pub drive: String,
+}
+
+/// A seat as the ledger keeps it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DriveAssignment {
+    /// The drive's id, in UUID form. Empty after a backup was restored, until the drive that sits there says that it
+    /// votes.
+    pub drive: String,
+    /// The entry that admitted it, packed: the set's membership index is the highest of its
+    /// seats' (commit rule 10).
+    #[serde(rename = "admitted")]
+    pub admitted_epoch: u64,
+    /// Whether it votes, or is still being rebuilt.
+    #[serde(rename = "votes")]
+    pub in_quorum: bool,
+    /// Whether an operator has it vote as it is, whatever it forgot. That holds once: for the next start of its node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "trusted")]
+    pub accept_stale: bool,
+}
+
+/// Who holds a slot, and since which entry. Node 0 is nobody.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// The node.
+    pub node: u64,
+    /// The process's start.
+    #[serde(rename = "start")]
+    pub incarnation: u64,
+    /// The grant, packed.
+    #[serde(rename = "grant")]
+    grant_epoch: u64,
+}
+
+impl Lease {
+    /// The epoch of the grant.
+    pub fn epoch(&self) -> Epoch {
+        Epoch::from_u64(self.grant_epoch)
+    }
+}
+
+/// Seats as a list of pairs: JSON knows text alone as the key of a map.
+mod assignment_pairs {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::DriveAssignment;
+
+    type Assignments = BTreeMap<(u16, u16, u8), DriveAssignment>;
+
+    pub(super) fn serialize<S: Serializer>(
+        assignments: &Assignments,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(assignments)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Assignments, D::Error> {
+        let pairs = Vec::<((u16, u16, u8), DriveAssignment)>::deserialize(deserializer)?;
+        Ok(pairs.into_iter().collect())
+    }
+}
+
+/// All intent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct State {
+    /// The deployment's id; empty before it is formed.
+    pub deployment: String,
+    /// The ledger's generation: grows when a ledger is restored or begun anew.
+    pub generation: u16,
+    /// Every seat, by pool, set and place.
+    #[serde(with = "assignment_pairs")]
+    #[serde(rename = "seats")]
+    pub assignments: BTreeMap<(u16, u16, u8), DriveAssignment>,
+    /// The root credential.
+    pub root: Option<Credential>,
+    /// Root credentials that a rotation revoked. The environment cannot reinstate them.
+    #[serde(rename = "superseded")]
+    pub revoked_roots: Vec<Credential>,
+    /// The root credentials in the nodes' environments.
+    #[serde(default)]
+    pub root_votes: RootVotes,
+    /// The buckets, by name.
+    pub buckets: IndexedMap<Bucket>,
+    /// The lease of each slot, in their order; empty before the first grant.
+    pub leases: Vec<Lease>,
+    /// Where the keys of each slot are.
+    #[serde(default)]
+    pub pools: Pools,
+    /// Users, groups and policies.
+    #[serde(default)]
+    pub identities: Shared<Identities>,
+    /// What signs their sessions.
+    #[serde(default)]
+    pub session_keys: Shared<SessionKeys>,
+    /// What operators set for all nodes.
+    #[serde(default)]
+    pub settings: Shared<Settings>,
+    /// Rotations of master keys, and re-wraps.
+    #[serde(default)]
+    pub keys: Shared<MasterKeyState>,
+    /// The numbers of nodes and pools, as whoever gives them writes that.
+    #[serde(default)]
+    pub layout: String,
+    /// The CA of the node certificates.
+    #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
+    pub node_ca: NodeCa,
+}
+
+impl State {
+    /// Applies the entry at `index`.
+    pub fn apply(&mut self, index: u64, command: &Command) -> Result<(), CommandError> {
+        let epoch = Epoch::new(self.generation, index);
+        match command {
+            Command::Bootstrap {
+                deployment,
+                drives,
+                slot_owners,
+            } => self.bootstrap(epoch, deployment, drives, slot_owners),
+            Command::Pools(change) => self.apply_pool_change(epoch, change),
+            Command::GrantAllSlots { node, incarnation } => {
+                self.grant_all(epoch, *node, *incarnation);
+                Ok(())
+            }
+            Command::GrantLeases { grants } => {
+                self.grant_leases(epoch, grants);
+                Ok(())
+            }
+            Command::AdmitDrive { drive: positioned } => self.admit_drive(epoch, positioned),
+            Command::ActivateDrive { drive: positioned } => self.activate_drive(positioned),
+            Command::SetRoot {
+                credential,
+                from_environment,
+                replaces,
+            } => self.change_root(credential, *from_environment, replaces.as_ref()),
+            Command::PresentRoot {
+                node,
+                credential,
+                electorate,
+            } => self.present_root(*node, credential, electorate),
+            Command::RotateRoot(command) => self.rotate_root(index, command),
+            Command::CreateBucket { name, created_ms } => {
+                self.create_bucket(epoch, name, *created_ms)
+            }
+            Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id),
+            Command::EndDeleteBucket {
+                name,
+                id,
+                empty,
+                since,
+            } => self.finish_bucket_deletion(name, *id, *empty, *since),
+            Command::SetVersioning { name, .. }
+            | Command::SetBucketTags { name, .. }
+            | Command::SetBucketPolicy { name, .. }
+            | Command::SetBucketEncryption { name, .. }
+            | Command::SetBucketQuota { name, .. } => {
+                self.update_bucket(name, |it| it.configure(command))
+            }
+            Command::ForBucket { name, id, command } => match self.buckets.get(name) {
+                Some(bucket) if bucket.id().as_u64() == *id => self.apply(index, command),
+                _ => Err(CommandError::NoSuchBucket),
+            },
+            Command::Identity { change, now_ms } => {
+                self.apply_identity_change(epoch, change, *now_ms)
+            }
+            Command::Settings { change, now_ms } => {
+                let settings = self.settings.make_mut();
+                settings.apply(change, epoch.as_u64(), *now_ms)
+            }
+            Command::Keys(change) => self.keys.make_mut().apply(change, epoch.as_u64()),
+            Command::AddSessionKey { key, now_ms } => {
+                self.session_keys
+                    .make_mut()
+                    .add(key, epoch.as_u64(), *now_ms)
+            }
+            Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all(),
+            Command::SetNodeCa(next) => self.node_ca.advance_to(next),
+            Command::Deduplicated { command, .. } => self.apply(index, command),
+            Command::Limited {
+                principal,
+                limits,
+                command,
+            } => self.apply_within_limits(index, command, principal, limits),
+        }
+    }
+
+    fn grant_all(&mut self, epoch: Epoch, node: u64, incarnation: u64) {
+        let grant_epoch = epoch.as_u64();
+        self.leases = vec![
+            Lease {
+                node,
+                incarnation,
+                grant_epoch
+            };
+            usize::from(Slot::COUNT)
+        ];
+    }
+
+    fn apply_identity_change(
+        &mut self,
+        epoch: Epoch,
+        change: &IdentityChange,
+        now_ms: u64,
+    ) -> Result<(), CommandError> {
+        let name = match change {
+            IdentityChange::SetUser { credential, .. } => Some(&credential.access_key),
+            IdentityChange::SetServiceAccount { key, .. } => Some(&key.credential.access_key),
+            _ => None,
+        };
+        let root = self.root.as_ref().map(|root| &root.access_key);
+        if name.is_some() && name == root {
+            return Err(CommandError::NameUsedByRoot);
+        }
+        let identities = self.identities.make_mut();
+        identities.apply(change, epoch.as_u64(), now_ms)
+    }
+
+    fn apply_pool_change(&mut self, epoch: Epoch, change: &PoolChange) -> Result<(), CommandError> {
+        match change {
+            PoolChange::Expand { drives, used } => {
+                self.pools.check_not_abandoned(drives)?;
+                // Any of the drives may be refused, and then none has a seat.
+                let mut expanded = self.clone();
+                expanded.add_pools(epoch, drives)?;
+                *self = expanded;
+                self.pools.stopped = false;
+                if *used {
+                    let pools = &self.pool_numbers() - &self.pools.abandoned;
+                    self.pools.search_both_pools(&pools);
+                    self.renew_leases(epoch, &Vec::from_iter(0..Slot::COUNT));
+                }
+            }
+            PoolChange::Drain {
+                pool,
+                drain,
+                now_ms,
+            } => {
+                let known = self.pool_numbers();
+                let is_new_drain = !self.pools.drained.contains(pool);
+                let reversed = self.pools.drain(&known, *pool, *drain)?;
+                if *drain && is_new_drain {
+                    self.pools.drained_since_ms.insert(*pool, *now_ms);
+                }
+                self.pools.stopped = false;
+                self.renew_leases(epoch, &reversed);
+            }
+            PoolChange::StartMigration { slots, balanced } => {
+                let started = self.pools.start_migrations(slots, *balanced);
+                self.renew_leases(epoch, &started);
+            }
+            PoolChange::FinishMigration { slots } => {
+                let is_current = |(slot, grant_epoch): &&(u16, u64)| {
+                    let lease = self.leases.get(usize::from(*slot));
+                    lease.is_some_and(|lease| lease.grant_epoch == *grant_epoch)
+                };
+                let finished = slots.iter().filter(is_current);
+                self.pools
+                    .finish_migrations(finished.map(|(slot, _)| *slot));
+            }
+            PoolChange::Rebalance => {
+                (self.pools.needs_rebalance, self.pools.stopped) = (true, false);
+                self.pools.requested = self.pool_numbers();
+            }
+            PoolChange::Abandon { pool, successors } => {
+                let reassigned = self.abandon_pool(*pool, successors)?;
+                self.renew_leases(epoch, &reassigned);
+            }
+            PoolChange::Progress { pool, moved } => self.pools.record_progress(*pool, *moved),
+            PoolChange::Stop => self.pools.stopped = true,
+            PoolChange::SetLayout { layout, pools } => {
+                self.layout.clone_from(layout);
+                self.remove_unconfigured_pools(pools);
+            }
+        }
+        Ok(())
+    }
+
+    /// The membership index of a set: the highest admission among its seats.
+    pub fn membership_epoch(&self, pool: u16, set: u16) -> Epoch {
+        let assignments = self
+            .assignments
+            .range((pool, set, 0)..=(pool, set, u8::MAX));
+        Epoch::from_u64(
+            assignments
+                .map(|(_, assignment)| assignment.admitted_epoch)
+                .max()
+                .unwrap_or(0),
+        )
+    }
+
+    fn bootstrap(
+        &mut self,
+        epoch: Epoch,
+        deployment: &str,
+        drives: &[PositionedDrive],
+        slot_owners: &[u16],
+    ) -> Result<(), CommandError> {
+        if !self.deployment.is_empty() {
+            return Err(CommandError::AlreadyBootstrapped);
+        }
+        deployment.clone_into(&mut self.deployment);
+        self.pools.slot_owners = slot_owners.to_vec();
+        for positioned in drives {
+            let assignment = DriveAssignment {
+                drive: positioned.drive.clone(),
+                admitted_epoch: epoch.as_u64(),
+                in_quorum: true,
+                accept_stale: false,
+            };
+            self.assignments.insert(
+                (positioned.pool, positioned.set, positioned.index),
+                assignment,
+            );
+        }
+        Ok(())
+    }
+
+    /// Grants slots anew to those that hold them.
+    fn renew_leases(&mut self, epoch: Epoch, slots: &[u16]) {
+        for slot in slots {
+            if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
+                lease.grant_epoch = epoch.as_u64();
+            }
+        }
+    }
+
+    fn add_pools(&mut self, epoch: Epoch, drives: &[PositionedDrive]) -> Result<(), CommandError> {
+        let new: BTreeSet<u16> = drives.iter().map(|positioned| positioned.pool).collect();
+        let mut known = self.assignments.keys().map(|(pool, ..)| *pool);
+        if known.any(|pool| new.contains(&pool) && !self.pools.is_decommissioned(pool)) {
+            return Err(CommandError::PoolExists);
+        }
+        self.assignments.retain(|(pool, ..), _| !new.contains(pool));
+        self.pools.drained.retain(|pool| !new.contains(pool));
+        self.pools.abandoned.retain(|pool| !new.contains(pool));
+        self.pools.requested.retain(|pool| !new.contains(pool));
+        self.pools.transfers.retain(|pool, _| !new.contains(pool));
+        for positioned in drives {
+            self.admit_drive(epoch, positioned)?;
+            self.activate_drive(positioned)?;
+        }
+        self.pools.needs_rebalance = true;
+        Ok(())
+    }
+
+    fn grant_leases(&mut self, epoch: Epoch, grants: &[LeaseGrant]) {
+        let unassigned = Lease {
+            node: 0,
+            incarnation: 0,
+            grant_epoch: 0,
+        };
+        self.leases.resize(usize::from(Slot::COUNT), unassigned);
+        for grant in grants {
+            for slot in &grant.slots {
+                if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
+                    *lease = Lease {
+                        node: grant.node,
+                        incarnation: grant.incarnation,
+                        grant_epoch: epoch.as_u64(),
+                    };
+                }
+            }
+        }
+    }
+
+    fn admit_drive(
+        &mut self,
+        epoch: Epoch,
+        positioned: &PositionedDrive,
+    ) -> Result<(), CommandError> {
+        let pos = (positioned.pool, positioned.set, positioned.index);
+        let is_elsewhere = |(other_pos, assignment): (&(u16, u16, u8), &DriveAssignment)| {
+            *other_pos != pos && assignment.drive == positioned.drive
+        };
+        if self.assignments.iter().any(is_elsewhere) {
+            return Err(CommandError::PositionConflict);
+        }
+        let assignment = DriveAssignment {
+            drive: positioned.drive.clone(),
+            admitted_epoch: epoch.as_u64(),
+            in_quorum: false,
+            accept_stale: false,
+        };
+        self.assignments.insert(pos, assignment);
+        Ok(())
+    }
+
+    fn activate_drive(&mut self, positioned: &PositionedDrive) -> Result<(), CommandError> {
+        let assignment =
+            self.assignments
+                .get_mut(&(positioned.pool, positioned.set, positioned.index));
+        let assignment = assignment
+            .filter(|assignment| {
+                assignment.drive == positioned.drive || assignment.drive.is_empty()
+            })
+            .ok_or(CommandError::PositionConflict)?;
+        assignment.drive.clone_from(&positioned.drive);
+        (assignment.in_quorum, assignment.accept_stale) = (true, false);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without it no snapshot can be written, and after enough entries no server starts.
+    #[test]
+    fn state_with_drive_assignments_round_trips_through_json() {
+        let mut state = State::default();
+        let assignment = DriveAssignment {
+            drive: "a".to_owned(),
+            admitted_epoch: 7,
+            in_quorum: true,
+            accept_stale: true,
+        };
+        state.assignments.insert((0, 1, 2), assignment);
+        let image = serde_json::to_vec(&state).unwrap();
+        assert_eq!(serde_json::from_slice::<State>(&image).unwrap(), state);
+    }
+
+    #[test]
+    fn lease_changes_only_listed_slots() {
+        let lease = |node, slots: &[u16]| Command::GrantLeases {
+            grants: vec![LeaseGrant {
+                node,
+                incarnation: node + 100,
+                slots: slots.to_vec(),
+            }],
+        };
+        let mut state = State::default();
+        state.apply(5, &lease(1, &[0, 3])).unwrap();
+        state.apply(6, &lease(2, &[3, 1023, 1024])).unwrap();
+        let lease_of = |slot: usize| {
+            let lease = state.leases[slot];
+            (lease.node, lease.incarnation, lease.epoch())
+        };
+        assert_eq!(state.leases.len(), usize::from(Slot::COUNT));
+        assert_eq!(lease_of(0), (1, 101, Epoch::new(0, 5)));
+        assert_eq!(lease_of(3), (2, 102, Epoch::new(0, 6)));
+        assert_eq!(lease_of(1023), (2, 102, Epoch::new(0, 6)));
+        assert_eq!(lease_of(1).0, 0, "nobody's");
+    }
+
+    #[test]
+    fn admission_raises_membership_epoch_of_its_set_only() {
+        let positioned = |set, index, drive: &str| PositionedDrive {
+            pool: 0,
+            set,
+            index,
+            drive: drive.into(),
+        };
+        let drives = vec![
+            positioned(0, 0, "a"),
+            positioned(0, 1, "b"),
+            positioned(1, 0, "c"),
+        ];
+        let mut state = State::default();
+        state
+            .apply(
+                1,
+                &Command::Bootstrap {
+                    deployment: "d".into(),
+                    drives,
+                    slot_owners: Vec::new(),
+                },
+            )
+            .unwrap();
+        state
+            .apply(
+                9,
+                &Command::AdmitDrive {
+                    drive: positioned(0, 1, "e"),
+                },
+            )
+            .unwrap();
+        assert_eq!(state.membership_epoch(0, 0), Epoch::new(0, 9));
+        assert_eq!(state.membership_epoch(0, 1), Epoch::new(0, 1));
+        assert!(!state.assignments[&(0, 0, 1)].in_quorum);
+        assert_eq!(
+            state.apply(
+                10,
+                &Command::AdmitDrive {
+                    drive: positioned(0, 0, "c")
+                }
+            ),
+            Err(CommandError::PositionConflict)
+        );
+        state
+            .apply(
+                11,
+                &Command::ActivateDrive {
+                    drive: positioned(0, 1, "e"),
+                },
+            )
+            .unwrap();
+        assert!(state.assignments[&(0, 0, 1)].in_quorum);
+        assert_eq!(
+            state.apply(
+                12,
+                &Command::ActivateDrive {
+                    drive: positioned(0, 1, "b")
+                }
+            ),
+            Err(CommandError::PositionConflict)
+        );
+    }
+}

@@ -1,0 +1,321 @@
+//! Nodes on twins of drives, and what is between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use cluster_state::{
+    ClusterSecret, ClusterState, ClusterStateConfig, Command, LocalRaftState, NodeConfig,
+    RaftTransport, RaftTransportError, RecoveryCheckError, State, TransportFuture,
+    query_raft_status,
+};
+use drive::{Drive, MemoryDrive};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) fn create(name: &str) -> Command {
+    Command::CreateBucket {
+        name: name.into(),
+        created_ms: 1,
+    }
+}
+
+#[derive(Default)]
+struct Net {
+    nodes: Mutex<BTreeMap<u64, Arc<ClusterState>>>,
+    /// Nodes whose messages get lost.
+    isolated: Mutex<BTreeSet<u64>>,
+    /// Two nodes that do not hear each other.
+    broken_link: Mutex<BTreeSet<u64>>,
+    /// A node that does not hear some answers to long requests, and how many are still to be lost.
+    lossy_node: Mutex<u64>,
+    responses_to_drop: AtomicU32,
+    /// Whether gossip knows nobody.
+    hides_live_nodes: Mutex<bool>,
+    /// Whether entries get lost by which node 1 shares its vote, and how many did.
+    dropped_joint_configs: Mutex<Option<u32>>,
+    /// How long each chunk of a snapshot travels.
+    snapshot_delay: Mutex<Duration>,
+    vote_requests: AtomicU32,
+}
+
+impl Net {
+    fn is_connected(&self, one: u64, other: u64) -> bool {
+        let isolated = self.isolated.lock();
+        !isolated.contains(&one)
+            && !isolated.contains(&other)
+            && *self.broken_link.lock() != [one, other].into()
+    }
+
+    fn live_nodes(&self) -> Vec<u64> {
+        if *self.hides_live_nodes.lock() {
+            return Vec::new();
+        }
+        let isolated = self.isolated.lock().clone();
+        let nodes = self.nodes.lock();
+        nodes
+            .keys()
+            .copied()
+            .filter(|node| !isolated.contains(node))
+            .collect()
+    }
+
+    fn drops_request(&self, request: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(request);
+        let is_joint = text.starts_with("{\"Append\"") && text.contains("\"configs\":[[1],[");
+        let mut lost = self.dropped_joint_configs.lock();
+        let lost = lost.as_mut().filter(|_| is_joint);
+        lost.map(|lost| *lost += 1).is_some()
+    }
+
+    /// Whether the answer to a proposal gets lost.
+    fn drops_response(&self, to: u64, request: &[u8]) -> bool {
+        let proposes = request.starts_with(b"{\"Propose\"") && *self.lossy_node.lock() == to;
+        let decrement = |left: u32| left.checked_sub(1);
+        let (set, fetch) = (Ordering::SeqCst, Ordering::SeqCst);
+        proposes
+            && self
+                .responses_to_drop
+                .fetch_update(set, fetch, decrement)
+                .is_ok()
+    }
+}
+
+struct TestTransport {
+    net: Arc<Net>,
+    node: u64,
+}
+
+impl RaftTransport for TestTransport {
+    fn call(&self, to: u64, request: Vec<u8>, time_limit: Duration) -> TransportFuture {
+        let (net, node) = (Arc::clone(&self.net), self.node);
+        let lost = || RaftTransportError::NoResponse("lost".to_owned());
+        let response = async move {
+            if !net.is_connected(node, to) || net.drops_request(&request) {
+                return std::future::pending().await;
+            }
+            if request.starts_with(b"{\"Vote\"") {
+                net.vote_requests.fetch_add(1, Ordering::SeqCst);
+            }
+            let delay = *net.snapshot_delay.lock();
+            if request.starts_with(b"{\"Snapshot\"") && !delay.is_zero() {
+                sleep(delay).await;
+            }
+            let handle = net.nodes.lock().get(&to).cloned();
+            let handle = handle.ok_or(RaftTransportError::Unreachable("it is down".to_owned()))?;
+            let is_dropped = net.drops_response(node, &request);
+            let response = handle.handle_request(node, request).await;
+            if !net.is_connected(node, to) {
+                return std::future::pending().await;
+            }
+            if is_dropped {
+                return Err(lost());
+            }
+            response.map_err(|error| RaftTransportError::Unreachable(error.to_string()))
+        };
+        Box::pin(async move { timeout(time_limit, response).await.map_err(|_| lost())? })
+    }
+}
+
+pub(crate) struct Cluster {
+    net: Arc<Net>,
+    secret: ClusterSecret,
+    drives: BTreeMap<u64, Vec<MemoryDrive>>,
+    /// Whether nodes that start are told that there was a ledger.
+    pub(crate) was_bootstrapped: bool,
+}
+
+impl Cluster {
+    /// Nodes that were never started.
+    pub(crate) fn new(nodes: u64) -> Self {
+        let memory_drive =
+            |node: u64, drive_index: u8| MemoryDrive::at(u16::try_from(node).unwrap(), drive_index);
+        let drives = |node| {
+            (
+                node,
+                (0..3)
+                    .map(|drive_index| memory_drive(node, drive_index))
+                    .collect(),
+            )
+        };
+        Self {
+            net: Arc::default(),
+            was_bootstrapped: false,
+            secret: ClusterSecret::generate().unwrap(),
+            drives: (1..=nodes).map(drives).collect(),
+        }
+    }
+
+    /// Nodes that are all ready.
+    pub(crate) async fn bootstrap(nodes: u64) -> Self {
+        let cluster = Self::new(nodes);
+        join_all((1..=nodes).map(|node| cluster.start(node))).await;
+        let ready = (1..=nodes).map(|node| {
+            let handle = cluster.node(node);
+            async move { handle.wait_ready(TIMEOUT).await.unwrap() }
+        });
+        join_all(ready).await;
+        cluster
+    }
+
+    fn drives(&self, node: u64) -> Vec<Arc<dyn Drive>> {
+        let memory_drives = self.drives[&node].iter();
+        memory_drives
+            .map(|memory_drive| Arc::new(memory_drive.clone()) as _)
+            .collect()
+    }
+
+    pub(crate) async fn start(&self, node: u64) {
+        let net = Arc::clone(&self.net);
+        let in_pool = NodeConfig {
+            pools: [0].into(),
+            ..NodeConfig::default()
+        };
+        let config = ClusterStateConfig {
+            added_drives: Default::default(),
+            has_removed_drives: false,
+            was_bootstrapped: self.was_bootstrapped,
+            snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
+            drives: self.drives(node),
+            secret: self.secret.clone(),
+            node,
+            nodes: self
+                .drives
+                .keys()
+                .map(|node| (*node, in_pool.clone()))
+                .collect(),
+            removed_nodes: Default::default(),
+            transport: Arc::new(TestTransport {
+                net: Arc::clone(&net),
+                node,
+            }),
+            live_nodes: Arc::new(move || net.live_nodes()),
+        };
+        let handle = match ClusterState::open(config.clone()).await {
+            Err(cluster_state::Error::TooFewDrives) => {
+                ClusterState::open_detached(config).await.unwrap()
+            }
+            opened => opened.unwrap(),
+        };
+        self.net.nodes.lock().insert(node, handle);
+    }
+
+    /// Starts a node that knows of no other.
+    pub(crate) async fn start_single_node(&self, node: u64) {
+        let config = ClusterStateConfig::single_node(self.drives(node), self.secret.clone(), node);
+        let handle = ClusterState::open(config).await.unwrap();
+        self.net.nodes.lock().insert(node, handle);
+    }
+
+    /// Stops a node, and cuts the power of its drives.
+    pub(crate) async fn crash(&self, node: u64) {
+        let handle = self.net.nodes.lock().remove(&node).unwrap();
+        handle.close().await;
+        self.drives[&node].iter().for_each(MemoryDrive::crash);
+    }
+
+    /// Begins the ledger anew on a node that is down, if nobody who answers speaks against it.
+    pub(crate) async fn recover(&self, node: u64) -> Result<u16, RecoveryCheckError> {
+        let transport = TestTransport {
+            net: Arc::clone(&self.net),
+            node,
+        };
+        let others = self.nodes_except(&[node]);
+        let statuses =
+            query_raft_status(Arc::new(transport), &others, Duration::from_secs(1)).await;
+        let local = LocalRaftState::read(self.drives(node), &self.secret).await;
+        let local = local.unwrap();
+        local.check_recovery(node, &statuses)?;
+        let state = State::clone(&local.state());
+        Ok(local.force_new_cluster(node, state, 0).await.unwrap())
+    }
+
+    pub(crate) fn wipe(&self, node: u64) {
+        self.drives[&node].iter().for_each(MemoryDrive::wipe);
+    }
+
+    pub(crate) fn node(&self, node: u64) -> Arc<ClusterState> {
+        Arc::clone(&self.net.nodes.lock()[&node])
+    }
+
+    pub(crate) fn nodes_except(&self, excluded: &[u64]) -> Vec<u64> {
+        let nodes = self.drives.keys().copied();
+        nodes.filter(|node| !excluded.contains(node)).collect()
+    }
+
+    pub(crate) async fn leader(&self) -> u64 {
+        let find_leader = || {
+            self.net
+                .nodes
+                .lock()
+                .values()
+                .find_map(|handle| handle.is_leader().then(|| handle.leader()).flatten())
+        };
+        let elected = async {
+            loop {
+                if let Some(leader) = find_leader() {
+                    return leader;
+                }
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(TIMEOUT, elected).await.unwrap()
+    }
+
+    pub(crate) fn isolate(&self, node: u64) {
+        self.net.isolated.lock().insert(node);
+    }
+
+    pub(crate) fn cut_link(&self, one: u64, other: u64) {
+        *self.net.broken_link.lock() = [one, other].into();
+    }
+
+    pub(crate) fn memory_drives(&self, node: u64) -> &[MemoryDrive] {
+        &self.drives[&node]
+    }
+
+    pub(crate) fn reconnect(&self, node: u64) {
+        self.net.isolated.lock().remove(&node);
+    }
+
+    pub(crate) fn drop_responses_to(&self, node: u64, count: u32) {
+        *self.net.lossy_node.lock() = node;
+        self.net.responses_to_drop.store(count, Ordering::SeqCst);
+    }
+
+    /// For a while, lets no change of the voters from node 1 alone to others through. Says how often one was tried.
+    pub(crate) async fn block_voter_changes(&self, time: Duration) -> u32 {
+        *self.net.dropped_joint_configs.lock() = Some(0);
+        sleep(time).await;
+        self.net.dropped_joint_configs.lock().take().unwrap()
+    }
+
+    pub(crate) fn delay_snapshot_chunks(&self, delay: Duration) {
+        *self.net.snapshot_delay.lock() = delay;
+    }
+
+    pub(crate) fn vote_requests(&self) -> u32 {
+        self.net.vote_requests.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn hide_live_nodes(&self) {
+        *self.net.hides_live_nodes.lock() = true;
+    }
+
+    /// Makes buckets, many at once.
+    pub(crate) async fn create_buckets(&self, node: u64, buckets: usize) {
+        let handle = self.node(node);
+        for first in (0..buckets).step_by(100) {
+            let names = (first..buckets.min(first + 100)).map(|number| format!("bucket-{number}"));
+            let proposals = names.map(|name| {
+                let handle = Arc::clone(&handle);
+                async move { handle.propose(create(&name)).await.unwrap() }
+            });
+            join_all(proposals).await;
+        }
+    }
+}

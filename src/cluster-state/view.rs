@@ -1,0 +1,184 @@
+//! What a node shows of the ledger: the state that its own Raft has come to, or a later one, by entries that another node
+//! has lent it. Raft never sees those.
+
+use std::sync::Arc;
+
+use openraft::{BasicNode, Entry, EntryPayload, LogId, StoredMembership};
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::command::Command;
+use crate::dedup::{ApplyResult, DedupTable, Outcome};
+use crate::raft::TypeConfig;
+use crate::state::State;
+
+/// All that the entries up to one have left: what a snapshot holds.
+#[derive(Clone, Serialize, Deserialize, Default)]
+pub(crate) struct StateImage {
+    pub(crate) state: State,
+    pub(crate) last: Option<LogId<u64>>,
+    pub(crate) membership: StoredMembership<u64, BasicNode>,
+    #[serde(default)]
+    #[serde(rename = "answered")]
+    pub(crate) dedup: DedupTable,
+}
+
+impl StateImage {
+    /// Applies the next entry.
+    pub(crate) fn apply(&mut self, entry: &Entry<TypeConfig>) -> ApplyResult {
+        let (index, outcome) = (entry.log_id.index, Outcome::Applied);
+        self.last = Some(entry.log_id);
+        match &entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(command) => return self.apply_command(index, command),
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(self.last, membership.clone());
+            }
+        }
+        ApplyResult { index, outcome }
+    }
+
+    fn apply_command(&mut self, index: u64, command: &Command) -> ApplyResult {
+        let Command::Deduplicated { id, since, command } = command else {
+            let outcome = self.state.apply_entry(index, command).into();
+            return ApplyResult { index, outcome };
+        };
+        if let Some(applied) = self.dedup.find(*id, *since, index) {
+            return applied;
+        }
+        let outcome = self.state.apply_entry(index, command).into();
+        let applied = ApplyResult { index, outcome };
+        self.dedup.insert(*id, applied.clone());
+        applied
+    }
+
+    pub(crate) fn index(&self) -> u64 {
+        self.last.map_or(0, |last| last.index)
+    }
+
+    fn is_ahead_of(&self, other: &Self) -> bool {
+        (self.state.generation, self.index()) > (other.state.generation, other.index())
+    }
+}
+
+/// The newest state that a node knows.
+pub(crate) struct View {
+    state: RwLock<Arc<State>>,
+    /// The last entry that it holds.
+    applied: watch::Sender<u64>,
+    /// What was borrowed, as long as that is ahead of the node's own.
+    fetched: Mutex<Option<StateImage>>,
+}
+
+impl View {
+    pub(crate) fn new(local: &StateImage) -> Self {
+        Self {
+            state: RwLock::new(Arc::new(local.state.clone())),
+            applied: watch::Sender::new(local.index()),
+            fetched: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.state.read())
+    }
+
+    /// The last entry that it holds, now and from now on.
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Waits until it holds the entry.
+    pub(crate) async fn wait_applied(&self, index: u64) {
+        // It cannot fail: the sender is here.
+        let _ = self
+            .watch_applied()
+            .wait_for(|applied| *applied >= index)
+            .await;
+    }
+
+    /// The node's own Raft has come so far.
+    pub(crate) fn update_from_local(&self, local: &StateImage) {
+        let mut fetched = self.fetched.lock();
+        fetched.take_if(|fetched| !fetched.is_ahead_of(local));
+        if fetched.is_none() {
+            self.publish(local);
+        }
+    }
+
+    /// Goes on by committed entries of that generation, as far as they follow what is shown.
+    pub(crate) fn apply_fetched(
+        &self,
+        local: &StateImage,
+        generation: u16,
+        entries: &[Entry<TypeConfig>],
+    ) {
+        let mut fetched = self.fetched.lock();
+        let visible = fetched.as_ref().unwrap_or(local);
+        let next = |entry: &Entry<TypeConfig>| entry.log_id.index == visible.index() + 1;
+        let first = entries.iter().position(next);
+        let Some(first) = first.filter(|_| visible.state.generation == generation) else {
+            return;
+        };
+        let image = fetched.get_or_insert_with(|| local.clone());
+        for entry in entries.iter().skip(first) {
+            image.apply(entry);
+        }
+        self.publish(image);
+    }
+
+    /// Shows an image from outside this node's Raft, if it is ahead of the current one.
+    pub(crate) fn adopt(&self, local: &StateImage, image: StateImage) {
+        let mut fetched = self.fetched.lock();
+        if image.is_ahead_of(fetched.as_ref().unwrap_or(local)) {
+            self.publish(fetched.insert(image));
+        }
+    }
+
+    /// Returns the state that is shown, with the index of its last entry.
+    pub(crate) fn indexed_state(&self, local: &StateImage) -> (u64, State) {
+        let fetched = self.fetched.lock();
+        let visible = fetched.as_ref().unwrap_or(local);
+        (visible.index(), visible.state.clone())
+    }
+
+    fn publish(&self, image: &StateImage) {
+        *self.state.write() = Arc::new(image.state.clone());
+        self.applied.send_replace(image.index());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    fn entry(index: u64) -> Entry<TypeConfig> {
+        Entry {
+            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            payload: EntryPayload::Normal(Command::CreateBucket {
+                name: format!("bucket-{index}"),
+                created_ms: 1,
+            }),
+        }
+    }
+
+    #[test]
+    fn view_never_skips_repeats_or_reverts_entries() {
+        let mut local = StateImage::default();
+        let view = View::new(&local);
+        let visible = || (*view.watch_applied().borrow(), view.state().buckets.len());
+        view.apply_fetched(&local, 0, &[entry(2)]);
+        view.apply_fetched(&local, 1, &[entry(1)]);
+        assert_eq!(visible(), (0, 0), "a gap, and another ledger");
+        view.apply_fetched(&local, 0, &[entry(1), entry(2)]);
+        view.apply_fetched(&local, 0, &[entry(2), entry(3)]);
+        for index in 1..=4 {
+            local.apply(&entry(index));
+            view.update_from_local(&local);
+            assert_eq!(visible(), if index < 4 { (3, 3) } else { (4, 4) });
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The half of SIV that encrypts (Rogaway and Shrimpton, "Deterministic Authenticated-Encryption", 2006; RFC 5297).
+
+use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
+
+use crate::key::with_stack_wipe;
+
+/// AES-256 in counter mode (NIST SP 800-38A), for texts that have a MAC anyway. It proves nothing by itself.
+pub struct Keystream(EncryptingKey);
+
+impl Keystream {
+    /// Under this key.
+    pub fn new(key: &[u8; 32]) -> Self {
+        let key = with_stack_wipe(|| EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, key)?));
+        Self(key.expect("the key has 32 bytes"))
+    }
+
+    /// Encrypts or decrypts in place. `mac`, the first counter, must be a MAC of the plain text under another key:
+    /// then no two texts share a stream, and there is no nonce that anybody could use twice.
+    pub fn apply(&self, mac: [u8; 16], buffer: &mut [u8]) {
+        let iv = EncryptionContext::Iv128(mac.into());
+        let result = self.0.less_safe_encrypt(buffer, iv);
+        result.expect("counter mode takes any length");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes<const N: usize>(hex: &str) -> [u8; N] {
+        std::array::from_fn(|i| u8::from_str_radix(&hex[2 * i..2 * i + 2], 16).unwrap())
+    }
+
+    /// NIST SP 800-38A, F.5.5: a block and a half.
+    #[test]
+    fn matches_nist_test_vector() {
+        let key = bytes("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4");
+        let mut buffer: [u8; 24] = bytes("6bc1bee22e409f96e93d7e117393172aae2d8a571e03ac9c");
+        let (stream, iv) = (Keystream::new(&key), "f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff");
+        stream.apply(bytes(iv), &mut buffer);
+        let expected = "601ec313775789a5b7a7f504bbf3d228f443e3ca4d62b59a";
+        assert_eq!(buffer, bytes(expected));
+        stream.apply(bytes(iv), &mut []);
+    }
+}

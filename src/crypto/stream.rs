@@ -1,0 +1,370 @@
+//! The packages that an object's bytes travel in: AES-256-GCM in the form of STREAM (Hoang, Reyhanitabar, Rogaway and
+//! Vizár, "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance", 2015).
+
+use bytes::{Buf, Bytes, BytesMut};
+use types::ByteRange;
+
+use crate::CryptoError;
+use crate::key::{Cipher, DataKey, Salt};
+
+/// Bytes of an object in each package but the last.
+pub(crate) const CHUNK_LEN: u64 = 64 << 10;
+/// Behind each package.
+pub(crate) const TAG_LEN: usize = 16;
+
+const TAG_LEN_U64: u64 = TAG_LEN as u64;
+
+/// How long so many bytes are once they are encrypted.
+pub fn ciphertext_len(size: u64) -> u64 {
+    size.saturating_add(size.div_ceil(CHUNK_LEN).saturating_mul(TAG_LEN_U64))
+}
+
+/// How many bytes were encrypted, if they are so long now.
+pub fn plaintext_len(len: u64) -> Result<u64, CryptoError> {
+    let tags = len.div_ceil(CHUNK_LEN + TAG_LEN_U64) * TAG_LEN_U64;
+    let size = len.checked_sub(tags).ok_or(CryptoError)?;
+    match ciphertext_len(size) == len {
+        true => Ok(size),
+        false => Err(CryptoError),
+    }
+}
+
+/// Bytes that were encrypted by themselves: those of an object, or of one of its parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EncryptedPart {
+    /// The part's number; 0 for an object that was written whole.
+    pub number: u16,
+    /// How many bytes there are.
+    pub size: u64,
+    /// Used for nothing else.
+    pub salt: Salt,
+}
+
+/// What a range of an object has of each of its runs.
+fn part_ranges(
+    parts: &[EncryptedPart],
+    range: ByteRange,
+) -> impl Iterator<Item = (EncryptedPart, ByteRange)> {
+    let mut start = 0;
+    parts.iter().map(move |part| {
+        let end = start + part.size;
+        let part_range = ByteRange {
+            start: range.start.clamp(start, end) - start,
+            end: range.end.clamp(start, end) - start,
+        };
+        start = end;
+        (*part, part_range)
+    })
+}
+
+/// The packages in which a range of an object lies: bytes of what its runs became, one behind the other.
+pub fn ciphertext_range(parts: &[EncryptedPart], range: ByteRange) -> ByteRange {
+    let (mut part_offset, mut result) = (0, ByteRange::full(0));
+    for (part, part_range) in part_ranges(parts, range) {
+        let part_len = ciphertext_len(part.size);
+        if !part_range.is_empty() {
+            let chunk_len = CHUNK_LEN + TAG_LEN_U64;
+            let chunks_end = part_range.end.div_ceil(CHUNK_LEN) * chunk_len;
+            if result.is_empty() {
+                result.start = part_offset + part_range.start / CHUNK_LEN * chunk_len;
+            }
+            result.end = part_offset + chunks_end.min(part_len);
+        }
+        part_offset += part_len;
+    }
+    result
+}
+
+/// The packages of a run, one after the other.
+struct ChunkCursor {
+    cipher: Cipher,
+    size: u64,
+    /// The number of the next one.
+    next_index: u64,
+}
+
+impl ChunkCursor {
+    fn new(key: &DataKey, part: &EncryptedPart) -> Self {
+        Self {
+            cipher: key.part_cipher(part),
+            size: part.size,
+            next_index: 0,
+        }
+    }
+
+    /// The bytes of the object that the next one has; none behind the last.
+    fn range(&self) -> ByteRange {
+        let start = (self.next_index * CHUNK_LEN).min(self.size);
+        let end = (start + CHUNK_LEN).min(self.size);
+        ByteRange { start, end }
+    }
+
+    fn len(&self) -> usize {
+        usize::try_from(self.range().len()).unwrap_or(0)
+    }
+
+    /// `0 (7) ‖ number (4, big endian) ‖ whether it is the last (1)`. Each key has one run to encrypt, so no nonce comes twice.
+    fn nonce(&self) -> Result<[u8; 12], CryptoError> {
+        let number = u32::try_from(self.next_index).map_err(|_| CryptoError)?;
+        let mut nonce = [0; 12];
+        nonce[7..11].copy_from_slice(&number.to_be_bytes());
+        nonce[11] = u8::from(self.range().end == self.size);
+        Ok(nonce)
+    }
+}
+
+/// Encrypts a run as its bytes come.
+pub struct StreamEncryptor {
+    /// Until the last one is made: key and buffer are wiped while they are in a core's cache, and not after the commit.
+    cursor: Option<ChunkCursor>,
+    chunk: BytesMut,
+}
+
+impl StreamEncryptor {
+    /// Of a run with this key.
+    pub fn new(key: &DataKey, part: &EncryptedPart) -> Self {
+        Self {
+            cursor: (part.size > 0).then(|| ChunkCursor::new(key, part)),
+            chunk: BytesMut::new(),
+        }
+    }
+
+    /// Takes from the front of `piece` what the next package still needs, and returns that once it is full. Fails if there are
+    /// more bytes than were announced.
+    pub fn update(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, CryptoError> {
+        let Some(cursor) = &mut self.cursor else {
+            return input.is_empty().then_some(None).ok_or(CryptoError);
+        };
+        // With room for a tag, or it would be moved to get one.
+        let needed = cursor.len() + TAG_LEN - self.chunk.len();
+        self.chunk.reserve(needed);
+        if !fill(&mut self.chunk, input, cursor.len()) {
+            return Ok(None);
+        }
+        let nonce = cursor.nonce()?;
+        let tag = cursor.cipher.encrypt(nonce, &[], &mut self.chunk);
+        self.chunk.extend_from_slice(&tag);
+        cursor.next_index += 1;
+        if cursor.range().is_empty() {
+            self.cursor = None;
+            return Ok(Some(std::mem::take(&mut self.chunk).freeze()));
+        }
+        Ok(Some(self.chunk.split().freeze()))
+    }
+}
+
+/// Decrypts a range of an object.
+pub struct StreamDecryptor {
+    key: DataKey,
+    parts: std::vec::IntoIter<(EncryptedPart, ByteRange)>,
+    current: Option<(ChunkCursor, ByteRange)>,
+    /// Between two pieces: the begin of a package.
+    buffer: BytesMut,
+}
+
+impl StreamDecryptor {
+    /// Of an object that these runs make. What comes are the packages of [`sealed_range`].
+    pub fn new(key: &DataKey, parts: &[EncryptedPart], range: ByteRange) -> Self {
+        let ranges: Vec<_> = part_ranges(parts, range)
+            .filter(|(_, part_range)| !part_range.is_empty())
+            .collect();
+        Self {
+            key: key.clone(),
+            parts: ranges.into_iter(),
+            current: None,
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// Takes the next sealed bytes, and returns what the range has of all packages that they make whole, if each is true. In
+    /// one piece, since each piece may cost a write to the client.
+    pub fn update(&mut self, mut input: Bytes) -> Result<Bytes, CryptoError> {
+        let mut output_len = 0;
+        while !input.is_empty() {
+            if self.current.is_none() {
+                self.current = self.parts.next().map(|(part, part_range)| {
+                    let mut cursor = ChunkCursor::new(&self.key, &part);
+                    cursor.next_index = part_range.start / CHUNK_LEN;
+                    (cursor, part_range)
+                });
+            }
+            let (cursor, part_range) = self.current.as_mut().ok_or(CryptoError)?;
+            let (span, end) = (cursor.range(), output_len + cursor.len() + TAG_LEN);
+            if output_len == 0 {
+                self.buffer
+                    .reserve(input.len().max(end - self.buffer.len()));
+            }
+            if !fill(&mut self.buffer, &mut input, end) {
+                break;
+            }
+            let chunk = self.buffer.get_mut(output_len..).ok_or(CryptoError)?;
+            let (text, tag) = chunk.split_last_chunk_mut().ok_or(CryptoError)?;
+            cursor.cipher.decrypt(cursor.nonce()?, &[], text, *tag)?;
+            cursor.next_index += 1;
+            let offset_in_chunk = |bound: u64| {
+                usize::try_from(bound.clamp(span.start, span.end) - span.start)
+                    .map_err(|_| CryptoError)
+            };
+            self.buffer
+                .truncate(output_len + offset_in_chunk(part_range.end)?);
+            // Only the first package of a range begins before it.
+            self.buffer.advance(offset_in_chunk(part_range.start)?);
+            output_len = self.buffer.len();
+            if span.end >= part_range.end {
+                self.current = None;
+            }
+        }
+        Ok(self.buffer.split_to(output_len).freeze())
+    }
+}
+
+/// Moves bytes from the front of a piece until there are `len`, and says whether there are.
+fn fill(buffer: &mut BytesMut, input: &mut Bytes, len: usize) -> bool {
+    let taken = input.split_to(input.len().min(len - buffer.len()));
+    buffer.extend_from_slice(&taken);
+    buffer.len() == len
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use zeroize::Zeroizing;
+
+    use super::*;
+
+    fn key() -> DataKey {
+        DataKey(Box::new(Zeroizing::new([5; 32])))
+    }
+
+    /// Runs of these sizes, and their bytes.
+    fn object(sizes: &[u64]) -> (Vec<EncryptedPart>, Vec<u8>) {
+        let part = |(number, size): (u16, &u64)| EncryptedPart {
+            number,
+            size: *size,
+            salt: [number as u8; 16],
+        };
+        let size: u64 = sizes.iter().sum();
+        let plain = (0..size).map(|at| (at % 251) as u8).collect();
+        ((1..).zip(sizes).map(part).collect(), plain)
+    }
+
+    fn encrypt(parts: &[EncryptedPart], mut plain: &[u8], input_len: usize) -> Vec<u8> {
+        let mut encrypted = Vec::new();
+        for part in parts {
+            let (part_data, rest) = plain.split_at(part.size as usize);
+            plain = rest;
+            let mut encryptor = StreamEncryptor::new(&key(), part);
+            for input in part_data.chunks(input_len) {
+                let mut input = Bytes::copy_from_slice(input);
+                while !input.is_empty() {
+                    encrypted.extend(encryptor.update(&mut input).unwrap().into_iter().flatten());
+                }
+            }
+        }
+        encrypted
+    }
+
+    fn decrypt(
+        parts: &[EncryptedPart],
+        encrypted: &[u8],
+        range: ByteRange,
+        input_len: usize,
+    ) -> Result<Vec<u8>, CryptoError> {
+        let mut decryptor = StreamDecryptor::new(&key(), parts, range);
+        let mut decrypted = Vec::new();
+        for input in encrypted.chunks(input_len) {
+            decrypted.extend(decryptor.update(Bytes::copy_from_slice(input))?);
+        }
+        Ok(decrypted)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(128))]
+        #[test]
+        fn any_range_round_trips(
+            sizes in proptest::collection::vec(
+                prop_oneof![0..200u64, 65_500..65_600u64, 131_000..200_000u64],
+                1..4,
+            ),
+            ends in any::<(u64, u64)>(),
+            input_len in prop_oneof![1_000..100_000usize, 100_000..400_000usize],
+        ) {
+            let (parts, plain) = object(&sizes);
+            let encrypted = encrypt(&parts, &plain, input_len);
+            let lens = sizes.iter().map(|size| ciphertext_len(*size));
+            prop_assert_eq!(encrypted.len() as u64, lens.clone().sum::<u64>());
+            for (len, size) in lens.zip(&sizes) {
+                prop_assert_eq!(plaintext_len(len), Ok(*size));
+            }
+            let size = plain.len() as u64 + 1;
+            let (one, other) = (ends.0 % size, ends.1 % size);
+            let range = ByteRange { start: one.min(other), end: one.max(other) };
+            let within = ciphertext_range(&parts, range);
+            let within = &encrypted[within.start as usize..within.end as usize];
+            let decrypted = decrypt(&parts, within, range, input_len).unwrap();
+            prop_assert_eq!(&decrypted[..], &plain[range.start as usize..range.end as usize]);
+        }
+    }
+
+    #[test]
+    fn rejects_truncated_reordered_or_modified_ciphertext() {
+        let size = 2 * CHUNK_LEN + 5;
+        let chunk_len = (CHUNK_LEN + TAG_LEN_U64) as usize;
+        let (parts, plain) = object(&[size]);
+        let encrypted = encrypt(&parts, &plain, 70_000);
+        let all = |encrypted: &[u8]| decrypt(&parts, encrypted, ByteRange::full(size), 50_000);
+        assert_eq!(all(&encrypted).unwrap(), plain);
+        let mut swapped = encrypted.clone();
+        swapped[..2 * chunk_len].rotate_left(chunk_len);
+        assert!(all(&swapped).is_err());
+        for at in [
+            0,
+            chunk_len - 1,
+            chunk_len,
+            encrypted.len() - 17,
+            encrypted.len() - 1,
+        ] {
+            let mut flipped = encrypted.clone();
+            flipped[at] ^= 1;
+            assert!(all(&flipped).is_err(), "{at}");
+        }
+        // Whoever says that it is shorter or longer, or another part, has another key for all of it.
+        let first = |part: EncryptedPart| {
+            decrypt(
+                &[part],
+                &encrypted[..chunk_len],
+                ByteRange::full(1),
+                chunk_len,
+            )
+        };
+        let part = parts[0];
+        assert!(first(part).is_ok());
+        assert!(
+            first(EncryptedPart {
+                size: size + 1,
+                ..part
+            })
+            .is_err()
+        );
+        assert!(
+            first(EncryptedPart {
+                size: CHUNK_LEN,
+                ..part
+            })
+            .is_err()
+        );
+        assert!(first(EncryptedPart { number: 2, ..part }).is_err());
+        for len in [1, TAG_LEN_U64, CHUNK_LEN + TAG_LEN_U64 + 1] {
+            assert_eq!(plaintext_len(len), Err(CryptoError), "{len}");
+        }
+    }
+
+    #[test]
+    fn rejects_input_beyond_declared_size() {
+        let (parts, _) = object(&[2]);
+        let mut encryptor = StreamEncryptor::new(&key(), &parts[0]);
+        let mut input = Bytes::from_static(b"abc");
+        assert!(encryptor.update(&mut input).unwrap().is_some());
+        assert_eq!(encryptor.update(&mut input), Err(CryptoError));
+    }
+}

@@ -1,0 +1,231 @@
+//! What keeps names and metadata from whoever has a drive alone (decision 0020).
+//!
+//! All that holds a name has a keyed hash. Its key is secret, so it is a MAC; and what it covers is encrypted with a stream that
+//! begins at that MAC. This is SIV: it adds no byte, and needs neither a nonce nor randomness.
+
+use std::sync::Arc;
+
+use crypto::Keystream;
+use subtle::ConstantTimeEq;
+use types::DeploymentId;
+use zeroize::Zeroizing;
+
+use crate::api::Identity;
+
+/// Bytes of a hash that a stream begins at; no hash is shorter.
+pub(crate) const MAC_LEN: usize = 16;
+
+/// What the drives of a deployment are sealed with. Wiped when dropped; never shown.
+#[derive(Clone)]
+pub struct Secret(Zeroizing<[u8; 32]>);
+
+impl Secret {
+    /// From bytes that are used for nothing else.
+    pub fn new(bytes: &[u8; 32]) -> Self {
+        Self(Zeroizing::new(*bytes))
+    }
+
+    /// What a drive keeps, to tell this secret from others: with another one all that it holds would look damaged.
+    pub(crate) fn key_check_value(&self, identity: &Identity) -> [u8; MAC_LEN] {
+        let material = key_material(identity, Some(self));
+        truncate_hash(&blake3::derive_key("sarsen drive key check v2", &material))
+    }
+}
+
+/// The id of a new deployment, which says that all of its drives are sealed: whoever could pass one off as of format 1
+/// would have it rebuilt in the clear.
+pub fn new_deployment_id(random: [u8; 10]) -> DeploymentId {
+    let tag = blake3::derive_key("sarsen sealed deployment v2", &random);
+    DeploymentId::from_bytes(truncate_hash(&[&random[..], &tag].concat()))
+}
+
+/// Whether an id is of [`new_deployment`].
+pub(crate) fn requires_encryption(deployment: DeploymentId) -> bool {
+    let [random @ .., _, _, _, _, _, _] = deployment.to_bytes();
+    new_deployment_id(random) == deployment
+}
+
+/// The keys of one drive.
+pub(crate) struct DriveKeys {
+    material: Zeroizing<Vec<u8>>,
+    stream: Option<Arc<Keystream>>,
+}
+
+impl DriveKeys {
+    /// Without a secret those of a drive of format 1, which anybody can derive and which encrypt nothing.
+    pub(crate) fn new(identity: &Identity, secret: Option<&Secret>) -> Self {
+        let material = key_material(identity, secret);
+        let key = Zeroizing::new(blake3::derive_key("sarsen drive stream v2", &material));
+        Self {
+            stream: secret.map(|_| Arc::new(Keystream::new(&key))),
+            material,
+        }
+    }
+
+    /// The key for one purpose.
+    pub(crate) fn derive(&self, purpose: &str) -> SivKey {
+        SivKey {
+            hash: Zeroizing::new(blake3::derive_key(purpose, &self.material)),
+            stream: self.stream.clone(),
+        }
+    }
+}
+
+fn key_material(identity: &Identity, secret: Option<&Secret>) -> Zeroizing<Vec<u8>> {
+    let (deployment, drive) = (identity.deployment.to_bytes(), identity.drive.to_bytes());
+    let secret = secret.map_or(&[][..], |secret| &secret.0[..]);
+    Zeroizing::new([&deployment[..], &drive, secret].concat())
+}
+
+/// A key of one drive for one purpose: a correct byte in a wrong place fails.
+#[derive(Clone)]
+pub(crate) struct SivKey {
+    hash: Zeroizing<[u8; 32]>,
+    stream: Option<Arc<Keystream>>,
+}
+
+impl SivKey {
+    /// The key below this one that has this name.
+    pub(crate) fn child(&self, name: &[u8]) -> Self {
+        Self {
+            hash: Zeroizing::new(self.hash(name, &[])),
+            stream: self.stream.clone(),
+        }
+    }
+
+    /// The hash of some bytes and their place. That comes last, and has one length for each key: whole
+    /// chunks of the bytes stay aligned.
+    pub(crate) fn hash(&self, bytes: &[u8], context: &[u8]) -> [u8; 32] {
+        if context.is_empty() {
+            return blake3::keyed_hash(&self.hash, bytes).into();
+        }
+        let mut hasher = blake3::Hasher::new_keyed(&self.hash);
+        hasher.update(bytes).update(context).finalize().into()
+    }
+
+    /// Encrypts all but the first `clear` bytes, and returns the hash of what they all were.
+    pub(crate) fn encrypt(&self, bytes: &mut [u8], clear_len: usize, context: &[u8]) -> [u8; 32] {
+        let hash = self.hash(bytes, context);
+        self.apply_keystream(bytes, clear_len, &hash);
+        hash
+    }
+
+    /// The inverse, by [`MAC_LEN`] bytes of the hash or more. If they are wrong, `false`, and the bytes are of no use.
+    pub(crate) fn decrypt(
+        &self,
+        bytes: &mut [u8],
+        clear_len: usize,
+        context: &[u8],
+        hash: &[u8],
+    ) -> bool {
+        self.apply_keystream(bytes, clear_len, hash);
+        let computed = self.hash(bytes, context);
+        let computed = computed.get(..hash.len().max(MAC_LEN));
+        computed.is_some_and(|computed| computed.ct_eq(hash).into())
+    }
+
+    /// Encrypts or decrypts, and checks nothing.
+    pub(crate) fn apply_keystream(&self, bytes: &mut [u8], clear_len: usize, hash: &[u8]) {
+        if let (Some(stream), Some(text)) = (&self.stream, bytes.get_mut(clear_len..)) {
+            stream.apply(truncate_hash(hash), text);
+        }
+    }
+
+    /// Something that has no hash where it lies: encrypted, and [`MAC_LEN`] bytes of one behind it. In format 1 as it is.
+    pub(crate) fn encrypt_with_mac(&self, plaintext: &[u8]) -> Vec<u8> {
+        let mut encrypted = Vec::with_capacity(plaintext.len() + MAC_LEN);
+        encrypted.extend_from_slice(plaintext);
+        if self.stream.is_some() {
+            let hash = self.encrypt(&mut encrypted, 0, &[]);
+            encrypted.extend_from_slice(&truncate_hash(&hash));
+        }
+        encrypted
+    }
+
+    /// What was hidden, if it was by this key.
+    pub(crate) fn decrypt_with_mac(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
+        if self.stream.is_none() {
+            return Some(encrypted.to_vec());
+        }
+        let (text, hash) = encrypted.split_last_chunk::<MAC_LEN>()?;
+        let mut text = text.to_vec();
+        self.decrypt(&mut text, 0, &[], hash).then_some(text)
+    }
+}
+
+fn truncate_hash(hash: &[u8]) -> [u8; MAC_LEN] {
+    hash.first_chunk().copied().unwrap_or_default()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use types::DriveId;
+
+    use super::*;
+
+    pub(crate) fn secret() -> Secret {
+        Secret::new(&[0x5e; 32])
+    }
+
+    pub(crate) fn identity(deployment: u8, drive: u8) -> Identity {
+        Identity {
+            deployment: DeploymentId::from_bytes([deployment; 16]),
+            drive: DriveId::from_bytes([drive; 16]),
+            pool: 0,
+            set: 0,
+            drive_index: 0,
+        }
+    }
+
+    /// Those of a drive whose ids are all of one byte.
+    pub(crate) fn keys(deployment: u8, drive: u8) -> DriveKeys {
+        DriveKeys::new(&identity(deployment, drive), Some(&secret()))
+    }
+
+    #[test]
+    fn decrypts_only_with_matching_key_and_context() {
+        let (key, plain) = (keys(1, 2).derive("a"), *b"front, and then a name");
+        let mut encrypted = plain;
+        let hash = key.encrypt(&mut encrypted, 5, b"here");
+        assert_eq!(encrypted[..5], plain[..5]);
+        assert!(!encrypted.ends_with(b"name"));
+        let try_decrypt = |key: &SivKey, mut bytes: [u8; 22], context: &[u8], hash: &[u8]| {
+            key.decrypt(&mut bytes, 5, context, hash).then_some(bytes)
+        };
+        assert_eq!(try_decrypt(&key, encrypted, b"here", &hash), Some(plain));
+        assert_eq!(
+            try_decrypt(&key, encrypted, b"here", &hash[..MAC_LEN]),
+            Some(plain)
+        );
+        assert_eq!(try_decrypt(&key, encrypted, b"else", &hash), None);
+        assert_eq!(try_decrypt(&key, encrypted, b"here", &[]), None);
+        let other = Secret::new(&[1; 32]);
+        for secret in [None, Some(&other)] {
+            let key = DriveKeys::new(&identity(1, 2), secret).derive("a");
+            assert_eq!(try_decrypt(&key, encrypted, b"here", &hash), None);
+        }
+        for key in [
+            keys(9, 2).derive("a"),
+            keys(1, 9).derive("a"),
+            keys(1, 2).derive("b"),
+        ] {
+            assert_eq!(try_decrypt(&key, encrypted, b"here", &hash), None);
+        }
+        for pos in 0..encrypted.len() {
+            let mut bad = encrypted;
+            bad[pos] ^= 1;
+            assert_eq!(try_decrypt(&key, bad, b"here", &hash), None, "byte {pos}");
+        }
+    }
+
+    /// Fails if the stream does not depend on all of the text.
+    #[test]
+    fn common_prefix_does_not_show_in_ciphertext() {
+        let key = keys(1, 2).derive("a");
+        let [one, two] =
+            [b"photos/2026/1", b"photos/2026/2"].map(|name| key.encrypt_with_mac(name));
+        assert_ne!(one[..8], two[..8]);
+        assert_eq!(key.decrypt_with_mac(&one).unwrap(), b"photos/2026/1");
+        assert_eq!(key.decrypt_with_mac(&one[1..]), None);
+    }
+}

@@ -1,0 +1,155 @@
+//! What a drive was told is on W drives.
+
+use std::collections::BTreeMap;
+
+use types::{Epoch, SequenceNumber, Slot};
+
+use super::batch::MAX_PEERS;
+use crate::api::{CommitWatermark, WatermarkUpdate};
+
+/// Settle marks and floors of all slots, and the positions of peers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Watermarks {
+    slots: BTreeMap<u16, SlotWatermarks>,
+    peers: [u64; MAX_PEERS],
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct SlotWatermarks {
+    floor: Epoch,
+    epochs: BTreeMap<Epoch, (u64, u64)>,
+}
+
+impl Watermarks {
+    /// Whether an order of that slot is on W drives.
+    pub(super) fn covers(&self, slot: Slot, seq: SequenceNumber) -> bool {
+        self.slots.get(&slot.number()).is_some_and(|marks| {
+            seq.epoch < marks.floor
+                || marks
+                    .epochs
+                    .get(&seq.epoch)
+                    .is_some_and(|(committed, _)| seq.sequence <= *committed)
+        })
+    }
+
+    /// Takes in a mark; `true` if it says something new.
+    pub(super) fn advance(&mut self, mark: &CommitWatermark) -> bool {
+        let slot = self.slots.entry(mark.slot.number()).or_default();
+        let (committed, complete) = slot.epochs.entry(mark.epoch).or_default();
+        let advanced = mark.committed > *committed || mark.complete > *complete;
+        *committed = mark.committed.max(*committed);
+        *complete = mark.complete.max(*complete);
+        advanced
+    }
+
+    /// Takes in a floor; `true` if it says something new. Marks below it say no more.
+    pub(super) fn raise_floor(&mut self, slot: Slot, epoch: Epoch) -> bool {
+        let slot = self.slots.entry(slot.number()).or_default();
+        if epoch <= slot.floor {
+            return false;
+        }
+        slot.floor = epoch;
+        slot.epochs = slot.epochs.split_off(&epoch);
+        true
+    }
+
+    /// Takes in the position of a peer.
+    pub(super) fn record_peer(&mut self, drive_index: u8, position: u64) {
+        if let Some(current) = self.peers.get_mut(usize::from(drive_index)) {
+            *current = position.max(*current);
+        }
+    }
+
+    /// The highest positions of the peers, by place.
+    pub(super) fn peers(&self) -> &[u64; MAX_PEERS] {
+        &self.peers
+    }
+
+    /// Takes in all of a message.
+    pub(super) fn apply(&mut self, update: &WatermarkUpdate) {
+        for mark in &update.watermarks {
+            self.advance(mark);
+        }
+        for (slot, epoch) in &update.floors {
+            self.raise_floor(*slot, *epoch);
+        }
+        for (drive_index, position) in &update.peer_positions {
+            self.record_peer(*drive_index, *position);
+        }
+    }
+
+    /// All that is known, as one message.
+    pub(super) fn to_update(&self) -> WatermarkUpdate {
+        let mut update = WatermarkUpdate {
+            peer_positions: known_positions(&self.peers),
+            ..WatermarkUpdate::default()
+        };
+        for (number, marks) in &self.slots {
+            let slot = Slot::new(*number);
+            if marks.floor > Epoch::default() {
+                update.floors.push((slot, marks.floor));
+            }
+            update
+                .watermarks
+                .extend(marks.epochs.iter().map(|(epoch, (committed, complete))| {
+                    CommitWatermark {
+                        slot,
+                        epoch: *epoch,
+                        committed: *committed,
+                        complete: *complete,
+                    }
+                }));
+        }
+        update
+    }
+
+    /// Forgets every mark and floor: they came from a log that turned out damaged.
+    pub(super) fn clear(&mut self) {
+        self.slots.clear();
+    }
+}
+
+/// The peers whose positions are known, with these.
+pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(u8, u64)> {
+    let peers = (0u8..).zip(*peers);
+    peers.filter(|(_, position)| *position > 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watermarks_and_floors_are_monotonic() {
+        let slot = Slot::new(3);
+        let epoch = |index| Epoch::new(0, index);
+        let seq = |index, sequence| SequenceNumber::new(epoch(index), sequence);
+        let mark = |index, committed| CommitWatermark {
+            slot,
+            epoch: epoch(index),
+            committed,
+            complete: 0,
+        };
+        let mut committed = Watermarks::default();
+        assert!(!committed.covers(slot, seq(2, 1)));
+        assert!(committed.advance(&mark(2, 5)));
+        assert!(!committed.advance(&mark(2, 4)));
+        assert!(committed.covers(slot, seq(2, 5)) && !committed.covers(slot, seq(2, 6)));
+        assert!(!committed.covers(slot, seq(1, 1)), "another epoch");
+        assert!(!committed.covers(Slot::new(4), seq(2, 1)), "another slot");
+        assert!(committed.raise_floor(slot, epoch(2)));
+        assert!(committed.covers(slot, seq(1, u64::MAX)) && !committed.covers(slot, seq(2, 6)));
+        assert!(!committed.raise_floor(slot, epoch(1)));
+        let mut restored = Watermarks::default();
+        let update = committed.to_update();
+        update
+            .watermarks
+            .iter()
+            .for_each(|mark| assert!(restored.advance(mark)));
+        update
+            .floors
+            .iter()
+            .for_each(|(slot, epoch)| assert!(restored.raise_floor(*slot, *epoch)));
+        assert_eq!(restored, committed);
+    }
+}

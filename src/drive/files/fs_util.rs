@@ -1,0 +1,148 @@
+//! Names inside a drive: opened without following links, made, listed, synced.
+
+use std::io::IoSlice;
+use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+/// Only the server's user reads a drive.
+pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o600);
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o700);
+
+/// Opens a directory; a symlink in its place is refused.
+pub(super) fn open_directory(parent: impl AsFd, name: &str) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    rustix::fs::openat(parent, name, flags, Mode::empty())
+}
+
+/// Opens a plain file to read; a symlink, and anything that could block, is refused.
+pub(super) fn open_file(parent: impl AsFd, name: &str) -> Result<OwnedFd, Errno> {
+    // Without NONBLOCK the opening of a stray pipe would never return.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+    match FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) {
+        FileType::RegularFile => Ok(file),
+        _ => Err(Errno::LOOP),
+    }
+}
+
+/// Makes a directory unless there is one.
+pub(super) fn make_directory(parent: impl AsFd, name: &str) -> Result<(), Errno> {
+    match rustix::fs::mkdirat(parent, name, DIRECTORY_MODE) {
+        Err(Errno::EXIST) => Ok(()),
+        result => result,
+    }
+}
+
+/// Creates a file that must not be there yet, to write.
+pub(super) fn create_file(parent: impl AsFd, name: &str, extra: OFlags) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | extra;
+    rustix::fs::openat(parent, name, flags, FILE_MODE)
+}
+
+/// Removes a file, if it is there.
+pub(super) fn remove_file(parent: impl AsFd, name: &str) -> Result<(), Errno> {
+    match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
+        Err(Errno::NOENT) => Ok(()),
+        result => result,
+    }
+}
+
+/// Makes `name` these bytes, whole and durable, by way of `new`.
+pub(super) fn replace_file(
+    parent: &OwnedFd,
+    name: &str,
+    temp_name: &str,
+    bytes: &[u8],
+) -> Result<(), Errno> {
+    remove_file(parent, temp_name)?;
+    let file = create_file(parent, temp_name, OFlags::empty())?;
+    write_all(&file, bytes, 0)?;
+    rustix::fs::fsync(&file)?;
+    rustix::fs::renameat(parent, temp_name, parent, name)?;
+    rustix::fs::fsync(parent)
+}
+
+/// The names in a directory, but for `.` and `..` and those that are not UTF-8 (which this room
+/// never makes). An unreadable directory is an error, never a short list.
+pub(super) fn list_names(directory: impl AsFd) -> Result<Vec<String>, Errno> {
+    let mut names = Vec::new();
+    for entry in Dir::read_from(directory)? {
+        match entry?.file_name().to_str() {
+            Ok("." | "..") | Err(_) => {}
+            Ok(name) => names.push(name.to_owned()),
+        }
+    }
+    Ok(names)
+}
+
+/// Whether a directory is seen to hold nothing, not even under a name that is no UTF-8.
+pub(super) fn is_empty(directory: impl AsFd) -> bool {
+    Dir::read_from(directory).is_ok_and(|mut entries| {
+        entries.all(|entry| entry.is_ok_and(|it| matches!(it.file_name().to_bytes(), b"." | b"..")))
+    })
+}
+
+/// Writes all of `bytes` at `offset`.
+pub(super) fn write_all(file: impl AsFd, mut bytes: &[u8], mut offset: u64) -> Result<(), Errno> {
+    while !bytes.is_empty() {
+        match rustix::io::pwrite(&file, bytes, offset) {
+            Ok(0) => return Err(Errno::IO),
+            Ok(written) => {
+                offset += written as u64;
+                bytes = bytes.get(written..).unwrap_or_default();
+            }
+            Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    Ok(())
+}
+
+/// Writes all of two runs of bytes, one behind the other, at `offset`: with one call if the
+/// system takes them whole.
+pub(super) fn write_all_vectored(
+    file: impl AsFd,
+    [first, second]: [&[u8]; 2],
+    offset: u64,
+) -> Result<(), Errno> {
+    let written = if first.is_empty() || second.is_empty() {
+        0
+    } else {
+        let both = [IoSlice::new(first), IoSlice::new(second)];
+        rustix::io::retry_on_intr(|| rustix::io::pwritev(&file, &both, offset))?
+    };
+    let (first, second_written) = match written.checked_sub(first.len()) {
+        Some(more) => (&[][..], more),
+        None => (first.get(written..).unwrap_or_default(), 0),
+    };
+    let offset = offset + written as u64;
+    write_all(&file, first, offset)?;
+    let second = second.get(second_written..).unwrap_or_default();
+    write_all(&file, second, offset + first.len() as u64)
+}
+
+/// Reads up to `len` bytes from `offset`; fewer only where the file ends.
+pub(super) fn read_up_to(file: impl AsFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
+    let mut bytes = Vec::with_capacity(len);
+    while bytes.len() < len {
+        let pos = offset
+            .checked_add(bytes.len() as u64)
+            .ok_or(Errno::OVERFLOW)?;
+        match rustix::io::pread(&file, rustix::buffer::spare_capacity(&mut bytes), pos) {
+            Ok(0) => break,
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
+/// Sixteen random hexadecimal digits, for a name nobody else uses.
+pub(super) fn random_suffix() -> Result<String, Errno> {
+    let mut bytes = [0; 8];
+    getrandom::fill(&mut bytes).map_err(|_| Errno::IO)?;
+    Ok(format!("{:016x}", u64::from_be_bytes(bytes)))
+}

@@ -1,0 +1,337 @@
+//! Staging as the async side sees it: a queue in front of the drive's writer threads.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::timeout;
+use types::DataId;
+
+use super::gather::{FreeList, GatherPool, Gatherer};
+use super::shards::ShardFiles;
+use super::staging::StagingFile;
+use super::workers::{BUFFER_LEN, Submitter, ThreadBuffer, Workers};
+use crate::api::{DriveFuture, Error, ShardStager, StagedShard};
+use crate::record_key::RecordKey;
+
+/// Threads that write a drive's shard files: enough for the disk's queue, and for their syncs to
+/// share a journal's commit.
+pub(super) const MAX_WRITER_THREADS: usize = 4;
+/// KiB of frames that wait for a drive's threads, over all its stages.
+const MAX_QUEUED_KIB: u32 = 8 << 10;
+
+/// Begins stages on one drive. Dropping it lets what is queued be written.
+pub(crate) struct StagingQueue {
+    files: Arc<ShardFiles>,
+    workers: Workers,
+    buffers: GatherPool,
+    budget: Arc<Semaphore>,
+    deadline: Duration,
+}
+
+impl StagingQueue {
+    /// For the drive of `files`. Whatever takes longer than `deadline` is [`Error::Timeout`] for
+    /// its caller, while the thread that hangs keeps the bytes it writes. Frames are gathered in so many `buffers`.
+    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, buffers: usize) -> Self {
+        let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
+        Self {
+            files,
+            workers: Workers::new("drive-stage", MAX_WRITER_THREADS),
+            buffers: GatherPool::new(buffers),
+            budget,
+            deadline,
+        }
+    }
+
+    /// Begins a shard file. Does no I/O itself: the file is created with its first frames. A
+    /// drive that hangs is refused at once.
+    pub(crate) fn begin(
+        &self,
+        data: DataId,
+        record_key: RecordKey,
+    ) -> Result<Box<dyn ShardStager>, Error> {
+        if self.busy_for() >= self.deadline {
+            return Err(Error::Timeout);
+        }
+        let gatherer = self.buffers.gatherer();
+        let task = Arc::new(StagingTask {
+            buffers: gatherer.buffers(),
+            files: Arc::clone(&self.files),
+            submitter: self.workers.submitter(),
+            data,
+            record_key,
+            progress: Mutex::default(),
+        });
+        Ok(Box::new(LocalShardStager {
+            task,
+            gatherer,
+            budget: Arc::clone(&self.budget),
+            deadline: self.deadline,
+            finished: false,
+        }))
+    }
+
+    #[cfg(test)]
+    pub(super) fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    /// How long the slowest write or sync under way has been at it.
+    pub(crate) fn busy_for(&self) -> Duration {
+        self.workers.busy_for()
+    }
+}
+
+/// One stage, shared by its handle and the thread that is at it.
+struct StagingTask {
+    buffers: Arc<FreeList>,
+    files: Arc<ShardFiles>,
+    submitter: Submitter,
+    data: DataId,
+    record_key: RecordKey,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    queued: VecDeque<QueuedFrames>,
+    file: Option<StagingFile>,
+    end: Option<End>,
+    // A job for this stage is queued or runs: at most one, so that frames stay in order.
+    scheduled: bool,
+    failed: Option<Error>,
+}
+
+struct QueuedFrames {
+    frames: Bytes,
+    // Given back when the frames are written or dropped. What was gathered last has none: its buffer bounds it.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// How a stage ends.
+enum End {
+    Finish(oneshot::Sender<Result<StagedShard, Error>>),
+    Discard,
+}
+
+impl StagingTask {
+    /// Changes what is to be done and sees to it that a thread does it.
+    fn update(self: &Arc<Self>, change: impl FnOnce(&mut Progress)) -> Result<(), Error> {
+        {
+            let progress = &mut *self.progress.lock();
+            if let Some(error) = &progress.failed {
+                return Err(error.clone());
+            }
+            change(progress);
+            if progress.scheduled || progress.is_idle() {
+                return Ok(());
+            }
+            progress.scheduled = true;
+        }
+        self.schedule()
+    }
+
+    fn schedule(self: &Arc<Self>) -> Result<(), Error> {
+        let task = Arc::clone(self);
+        let submitted = self
+            .submitter
+            .submit(Box::new(move |buffer| task.run(buffer)));
+        submitted.inspect_err(|error| self.progress.lock().fail(error.clone()))
+    }
+
+    /// One turn of a thread: a buffer full of frames, and the end if nothing is left before it.
+    fn run(self: &Arc<Self>, buffer: &mut ThreadBuffer) {
+        buffer.gather_buffers = Some(Arc::clone(&self.buffers));
+        let (batch, file, end) = self.progress.lock().take_batch();
+        let result = match end {
+            None => self.append(file, batch, buffer).map(Some),
+            // Its file goes with it.
+            Some(End::Discard) => Ok(None),
+            Some(End::Finish(reply_tx)) => {
+                self.finish(file, &batch, buffer, reply_tx);
+                Ok(None)
+            }
+        };
+        {
+            let progress = &mut *self.progress.lock();
+            match result {
+                Ok(file) => progress.file = file,
+                Err(error) => return progress.fail(error),
+            }
+            progress.scheduled = !progress.queued.is_empty() || progress.end.is_some();
+            if !progress.scheduled {
+                return;
+            }
+        }
+        // A refusal is kept in the progress, where the handle finds it.
+        let _ = self.schedule();
+    }
+
+    fn append(
+        &self,
+        file: Option<StagingFile>,
+        batch: Vec<QueuedFrames>,
+        buffer: &mut ThreadBuffer,
+    ) -> Result<StagingFile, Error> {
+        let mut file = self.ensure_file(file)?;
+        file.append(&frames_of(&batch), buffer.aligned())?;
+        // Their room and their buffers are free for others meanwhile.
+        drop(batch);
+        if self.progress.lock().end.is_some() {
+            return Ok(file);
+        }
+        self.files.sync_early(file)
+    }
+
+    fn finish(
+        &self,
+        file: Option<StagingFile>,
+        batch: &[QueuedFrames],
+        buffer: &mut ThreadBuffer,
+        reply_tx: oneshot::Sender<Result<StagedShard, Error>>,
+    ) {
+        if reply_tx.is_closed() {
+            return;
+        }
+        let finished = self
+            .ensure_file(file)
+            .and_then(|file| self.files.finish(file, &frames_of(batch), buffer.aligned()));
+        if let Err(Ok(_)) = reply_tx.send(finished) {
+            // Whoever wanted it gave up meanwhile.
+            self.files.discard_staged(self.data);
+        }
+    }
+
+    fn ensure_file(&self, file: Option<StagingFile>) -> Result<StagingFile, Error> {
+        file.map_or_else(|| self.files.create(self.data, &self.record_key), Ok)
+    }
+}
+
+impl Progress {
+    /// Nothing to write and nothing to remove.
+    fn is_idle(&self) -> bool {
+        let not_started = self.queued.is_empty() && self.file.is_none();
+        matches!(self.end, None | Some(End::Discard)) && not_started
+    }
+
+    fn take_batch(&mut self) -> (Vec<QueuedFrames>, Option<StagingFile>, Option<End>) {
+        let cancelled = match &self.end {
+            None => false,
+            Some(End::Discard) => true,
+            Some(End::Finish(reply_tx)) => reply_tx.is_closed(),
+        };
+        if cancelled {
+            self.queued.clear();
+        }
+        let mut len = 0;
+        let mut batch = Vec::new();
+        while let Some(next) = self.queued.pop_front() {
+            len += next.frames.len();
+            batch.push(next);
+            if len >= BUFFER_LEN {
+                break;
+            }
+        }
+        let end = if self.queued.is_empty() {
+            self.end.take()
+        } else {
+            None
+        };
+        (batch, self.file.take(), end)
+    }
+
+    fn fail(&mut self, error: Error) {
+        self.queued.clear();
+        self.file = None;
+        self.scheduled = false;
+        if let Some(End::Finish(reply_tx)) = self.end.take() {
+            let _ = reply_tx.send(Err(error.clone()));
+        }
+        self.failed = Some(error);
+    }
+}
+
+fn frames_of(batch: &[QueuedFrames]) -> Vec<Bytes> {
+    batch.iter().map(|queued| queued.frames.clone()).collect()
+}
+
+/// The async end of a stage.
+struct LocalShardStager {
+    task: Arc<StagingTask>,
+    gatherer: Gatherer,
+    budget: Arc<Semaphore>,
+    deadline: Duration,
+    finished: bool,
+}
+
+impl LocalShardStager {
+    async fn enqueue(&self, frames: Bytes) -> Result<(), Error> {
+        let kib = u32::try_from(frames.len().div_ceil(1024)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.budget).acquire_many_owned(kib.min(MAX_QUEUED_KIB));
+        let permit = timeout(self.deadline, permit)
+            .await
+            .map_err(|_| Error::Timeout)?;
+        let queued = QueuedFrames {
+            frames,
+            _permit: Some(permit.expect("the semaphore is never closed")),
+        };
+        self.task
+            .update(|progress| progress.queued.push_back(queued))
+    }
+}
+
+impl ShardStager for LocalShardStager {
+    fn append(
+        &mut self,
+        frames: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
+        Box::pin(async move {
+            if frames.is_empty() {
+                return Ok(());
+            }
+            for chunk in self.gatherer.add(frames).into_iter().flatten() {
+                self.enqueue(chunk).await?;
+            }
+            self.task.progress.lock().failed.clone().map_or(Ok(()), Err)
+        })
+    }
+
+    fn finish(mut self: Box<Self>) -> DriveFuture<StagedShard> {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        let last = self.gatherer.take().map(|frames| QueuedFrames {
+            frames,
+            _permit: None,
+        });
+        let submitted = self.task.update(|progress| {
+            progress.queued.extend(last);
+            progress.end = Some(End::Finish(reply_tx));
+        });
+        self.finished = submitted.is_ok();
+        let deadline = self.deadline;
+        Box::pin(async move {
+            submitted?;
+            match timeout(deadline, reply_rx).await {
+                Ok(Ok(finished)) => finished,
+                // The job panicked, or its drive was closed.
+                Ok(Err(_)) => Err(Error::Offline(Arc::from("the writer stopped"))),
+                Err(_) => Err(Error::Timeout),
+            }
+        })
+    }
+}
+
+impl Drop for LocalShardStager {
+    fn drop(&mut self) {
+        if !self.finished {
+            // A stage that failed has discarded itself already.
+            let _ = self
+                .task
+                .update(|progress| progress.end = Some(End::Discard));
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Stages on real files and threads.
+
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use types::{BucketId, DataId, ObjectKey};
+
+use super::identity::tests::{format_at, sample};
+use super::staging_queue::MAX_WRITER_THREADS;
+use super::{DriveRoot, ShardFiles, StagingQueue, TempDir};
+use crate::api::{Error, ShardStager, StagedShard};
+use crate::encryption::tests::keys;
+use crate::record_key::RecordKey;
+
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
+
+struct Fixture {
+    dir: TempDir,
+    files: Arc<ShardFiles>,
+    stages: StagingQueue,
+    _root: DriveRoot,
+}
+
+fn data(number: u8) -> DataId {
+    DataId::from_bytes([number; 16])
+}
+
+fn content(number: u8, len: usize) -> Bytes {
+    (0..len)
+        .map(|pos| (pos * 31 + pos / 251) as u8 ^ number)
+        .collect()
+}
+
+impl Fixture {
+    fn new(deadline: Duration) -> Self {
+        let dir = TempDir::new();
+        format_at(dir.path()).unwrap();
+        let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
+        let files = Arc::new(ShardFiles::open(&root, &keys(1, 2)).unwrap());
+        let stages = StagingQueue::new(Arc::clone(&files), deadline, 6);
+        Self {
+            dir,
+            files,
+            stages,
+            _root: root,
+        }
+    }
+
+    fn begin(&self, number: u8) -> Box<dyn ShardStager> {
+        let key = ObjectKey::parse("a").unwrap();
+        self.stages
+            .begin(data(number), RecordKey::object(BucketId::from_u64(1), &key))
+            .unwrap()
+    }
+
+    /// Waits for what has no answer to wait for.
+    fn wait_until_tmp_is_empty(&self) {
+        let since = Instant::now();
+        while self.dir.staged_file_count() > 0 {
+            assert!(since.elapsed() < LONG_TIMEOUT, "tmp/ is never emptied");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Makes every thread of the drive hang until the senders are dropped.
+    fn block_workers(&self) -> Vec<mpsc::Sender<()>> {
+        let hang_one = |_| {
+            let (release, hung) = mpsc::channel::<()>();
+            let (started, start) = mpsc::channel();
+            let job = move |_: &mut super::workers::ThreadBuffer| {
+                started.send(()).unwrap();
+                let _ = hung.recv();
+            };
+            self.stages.workers().submit(Box::new(job)).unwrap();
+            start.recv().unwrap();
+            release
+        };
+        (0..MAX_WRITER_THREADS).map(hang_one).collect()
+    }
+}
+
+#[tokio::test]
+async fn large_file_is_synced_before_finish() {
+    let fixture = Fixture::new(LONG_TIMEOUT);
+    let (mut stage, started) = (fixture.begin(1), Instant::now());
+    while fixture.files.syncs.last_sync() <= started {
+        assert!(started.elapsed() < LONG_TIMEOUT, "nothing is synced");
+        stage.append(content(1, 1 << 18)).await.unwrap();
+        tokio::time::sleep(SHORT_TIMEOUT).await;
+    }
+    stage.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_stagers_preserve_byte_order() {
+    let fixture = Arc::new(Fixture::new(LONG_TIMEOUT));
+    let len = |number: u8| usize::from(number) * 100_003;
+    let tasks: Vec<_> = (0..24u8)
+        .map(|number| {
+            let fixture = Arc::clone(&fixture);
+            tokio::spawn(async move {
+                let mut stage = fixture.begin(number);
+                let whole = content(number, len(number));
+                for chunk in whole.chunks(30_000 + usize::from(number)) {
+                    stage.append(whole.slice_ref(chunk)).await.unwrap();
+                }
+                assert_eq!(
+                    stage.finish().await,
+                    Ok(StagedShard {
+                        data: data(number),
+                        len: whole.len() as u64
+                    })
+                );
+            })
+        })
+        .collect();
+    for task in tasks {
+        task.await.unwrap();
+    }
+    for number in 0..24u8 {
+        fixture.files.publish(data(number), 1).unwrap();
+        let read = fixture.files.read(data(number), 1, 0, len(number)).unwrap();
+        assert!(read == content(number, len(number)), "{number}");
+    }
+    fixture.wait_until_tmp_is_empty();
+}
+
+#[tokio::test]
+async fn dropped_stager_leaves_no_file() {
+    let fixture = Fixture::new(LONG_TIMEOUT);
+    drop(fixture.begin(1));
+    let mut stage = fixture.begin(1);
+    for _ in 0..8 {
+        stage.append(content(1, 200_000)).await.unwrap();
+    }
+    drop(stage);
+    fixture.wait_until_tmp_is_empty();
+    let mut stage = fixture.begin(2);
+    stage.append(content(2, 200_000)).await.unwrap();
+    let hung = fixture.block_workers();
+    drop(stage.finish());
+    drop(hung);
+    fixture.wait_until_tmp_is_empty();
+    assert_eq!(
+        (
+            fixture.files.staged_len(data(1)),
+            fixture.files.staged_len(data(2))
+        ),
+        (None, None)
+    );
+}
+
+#[tokio::test]
+async fn first_error_fails_all_later_calls() {
+    let fixture = Fixture::new(LONG_TIMEOUT);
+    std::fs::remove_dir_all(fixture.dir.path().join("tmp")).unwrap();
+    let mut stage = fixture.begin(1);
+    let mut result = Ok(());
+    while result.is_ok() {
+        result = stage.append(content(1, 1 << 20)).await;
+    }
+    assert_eq!(result, Err(Error::Missing));
+    assert_eq!(stage.append(content(1, 1)).await, Err(Error::Missing));
+    assert_eq!(stage.finish().await, Err(Error::Missing));
+    assert_eq!(
+        fixture.begin(2).finish().await,
+        Err(Error::Missing),
+        "also when it comes last"
+    );
+}
+
+#[tokio::test]
+async fn hung_drive_times_out_with_bounded_memory() {
+    let fixture = Fixture::new(SHORT_TIMEOUT);
+    let mut early = fixture.begin(1);
+    let mut late = fixture.begin(2);
+    let hung = fixture.block_workers();
+    let mut accepted = 0;
+    let result = loop {
+        match early.append(content(1, 1 << 20)).await {
+            Ok(()) => accepted += 1,
+            Err(error) => break error,
+        }
+    };
+    assert_eq!((result, accepted), (Error::Timeout, 8), "8 MiB may wait");
+    assert_eq!(late.append(content(2, 1)).await, Err(Error::Timeout));
+    assert_eq!(late.finish().await, Err(Error::Timeout));
+    let key = ObjectKey::parse("a").unwrap();
+    let next = fixture
+        .stages
+        .begin(data(3), RecordKey::object(BucketId::from_u64(1), &key));
+    assert_eq!(next.err(), Some(Error::Timeout), "refused without waiting");
+
+    drop((hung, early));
+    // What waited is worked off first, and on a busy disk that misses the short deadline, too.
+    let stage = async |number| {
+        let record_key = RecordKey::object(BucketId::from_u64(1), &key);
+        let mut stage = fixture.stages.begin(data(number), record_key)?;
+        stage.append(content(4, 10)).await?;
+        stage.finish().await
+    };
+    let mut number = 4;
+    while let Err(error) = stage(number).await {
+        assert!(error == Error::Timeout && number < 200, "{error}");
+        tokio::time::sleep(SHORT_TIMEOUT).await;
+        number += 1;
+    }
+    assert_eq!(
+        fixture.files.staged_len(data(2)),
+        None,
+        "what timed out does not come back"
+    );
+    (4..=number).for_each(|number| fixture.files.discard_staged(data(number)));
+    fixture.wait_until_tmp_is_empty();
+}

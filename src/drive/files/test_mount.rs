@@ -1,0 +1,43 @@
+//! A file system for one test, gone afterwards.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::TempDir;
+
+/// A tmpfs.
+pub(crate) struct TestMount(TempDir);
+
+impl TestMount {
+    /// One of that size, as `mount` takes it; `None` where mounting is not allowed.
+    pub(crate) fn new(size: &str) -> Option<Self> {
+        let dir = TempDir::new();
+        let size = format!("size={size}");
+        let mount = ["-t", "tmpfs", "-o", &size, "tmpfs"];
+        run("mount", &mount, dir.path()).then_some(Self(dir))
+    }
+
+    pub(crate) fn dir(&self) -> &TempDir {
+        &self.0
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(crate) fn unmount(&self) {
+        assert!(run("umount", &["--lazy"], self.path()));
+    }
+}
+
+impl Drop for TestMount {
+    fn drop(&mut self) {
+        run("umount", &["--lazy", "--quiet"], self.path());
+    }
+}
+
+/// Runs a program on a path; whether it succeeded.
+pub(crate) fn run(program: &str, arguments: &[&str], path: &Path) -> bool {
+    let output = Command::new(program).args(arguments).arg(path).output();
+    output.is_ok_and(|output| output.status.success())
+}

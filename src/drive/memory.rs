@@ -1,0 +1,499 @@
+//! The twin: a drive in memory, for tests of the rooms above.
+//!
+//! It keeps the contract by the plainest means, and breaks it on demand. It has no clock and no
+//! threads: a request happens when it is made, and its answer is ready at once, unless the twin
+//! is stalled. What a crash leaves open is decided by a seed.
+
+mod disk;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::future::ready;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use types::{DataId, DeploymentId, DriveId, RecordKind, SequenceNumber};
+
+use crate::api::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard, Status,
+    WatermarkUpdate,
+};
+use crate::record_key::RecordKey;
+use disk::Disk;
+
+/// What can be wrong with a twin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// Answers everything with [`Error::Offline`].
+    Offline,
+    /// Refuses new bytes with [`Error::Full`]; rows without bytes, deletions and the small store go through.
+    Full,
+    /// Refuses every write with [`Error::ReadOnly`].
+    ReadOnly,
+    /// Works, and says [`Status::Joining`].
+    Rebuilding,
+    /// Answers every read with [`Error::Io`].
+    ReadError,
+    /// Fails to take rows away.
+    DiscardError,
+    /// Answers nothing until mended: requests wait in order, and happen even if nobody waits for
+    /// their answers any more.
+    Stall,
+    /// Commits wait in order until mended, and other requests overtake them.
+    LateCommits,
+    /// Acknowledges writes that a crash undoes; mending it makes them durable.
+    IgnoreSync,
+}
+
+/// A drive in memory. Clones are the same drive.
+#[derive(Clone)]
+pub struct MemoryDrive {
+    identity: Arc<Identity>,
+    state: Arc<Mutex<State>>,
+}
+
+type QueuedRequest = Box<dyn FnOnce(&mut State) + Send>;
+
+struct State {
+    disk: Disk,
+    /// The disk as it was when a lie began.
+    durable: Option<Box<Disk>>,
+    faults: BTreeSet<Fault>,
+    queued: VecDeque<QueuedRequest>,
+    seed: u64,
+    /// Counts crashes: files being staged do not survive one.
+    incarnation: u64,
+    scans: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+    WriteData,
+}
+
+impl MemoryDrive {
+    /// An empty drive. The seed decides what crashes leave of requests that were not answered.
+    pub fn new(identity: Identity, seed: u64) -> Self {
+        let state = State {
+            disk: Disk::default(),
+            durable: None,
+            faults: BTreeSet::new(),
+            queued: VecDeque::new(),
+            seed,
+            incarnation: 0,
+            scans: 0,
+        };
+        Self {
+            identity: Arc::new(identity),
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// An empty drive at a place of a set, for tests that care for no more of its identity.
+    pub fn at(set: u16, drive_index: u8) -> Self {
+        let identity = Identity {
+            deployment: DeploymentId::from_bytes([7; 16]),
+            drive: DriveId::from_bytes([drive_index + 1; 16]),
+            pool: 0,
+            set,
+            drive_index,
+        };
+        Self::new(identity, u64::from(set) + u64::from(drive_index))
+    }
+
+    /// Begins a fault.
+    pub fn inject_fault(&self, fault: Fault) {
+        let mut state = self.state.lock();
+        state.faults.insert(fault);
+        if fault == Fault::IgnoreSync && state.durable.is_none() {
+            state.durable = Some(Box::new(state.disk.clone()));
+        }
+    }
+
+    /// Ends a fault. After [`Fault::Stall`] and [`Fault::LateCommits`], all that waits happens
+    /// now, in order.
+    pub fn clear_fault(&self, fault: Fault) {
+        let mut state = self.state.lock();
+        state.faults.remove(&fault);
+        match fault {
+            Fault::IgnoreSync => state.durable = None,
+            Fault::Stall | Fault::LateCommits => {
+                while let Some(queued) = state.queued.pop_front() {
+                    queued(&mut state);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A power cut and a new start. What was acknowledged is there (unless the drive lied); of
+    /// settles since the last batch, and of requests that wait in a stall, some may have
+    /// happened: the first ones. Their callers hear [`Error::Offline`]. Faults go on.
+    pub fn crash(&self) {
+        let mut state = self.state.lock();
+        // Callers of an earlier life hear nothing of what happens from here on.
+        state.incarnation += 1;
+        let queued = std::mem::take(&mut state.queued);
+        let done = state.random() % (queued.len() as u64 + 1);
+        for (request, _) in queued.into_iter().zip(0..done) {
+            request(&mut state);
+        }
+        if state.random().is_multiple_of(2) {
+            state.disk.drop_unsynced();
+        } else {
+            state.disk.persist_unsynced();
+        }
+        if let Some(durable) = &state.durable {
+            state.disk = Disk::clone(durable);
+        }
+        state.disk.unpin_all();
+    }
+
+    /// If it lies: another twin of the same identity, with what a power cut would leave of this one.
+    pub fn rolled_back(&self) -> Option<Self> {
+        let state = self.state.lock();
+        let drive = Self::new(Identity::clone(&self.identity), state.seed);
+        drive.state.lock().disk = Disk::clone(state.durable.as_ref()?);
+        drive.crash();
+        Some(drive)
+    }
+
+    /// An empty drive in the same place, as after a replacement.
+    pub fn wipe(&self) {
+        let mut state = self.state.lock();
+        state.disk = Disk::default();
+        state.durable = state.durable.take().map(|_| Box::default());
+        state.queued.clear();
+        state.incarnation += 1;
+    }
+
+    /// How many pages it was asked for.
+    pub fn scan_count(&self) -> u64 {
+        self.state.lock().scans
+    }
+
+    /// The shard files that are not removed, in order.
+    pub fn files(&self) -> Vec<DataId> {
+        self.state.lock().disk.files()
+    }
+
+    /// The shard files that no row lists, in order. Not those that a discard was told to keep: the row
+    /// that they were kept for may never come, and a real drive finds them hours later.
+    pub fn orphans(&self) -> Vec<DataId> {
+        self.state.lock().disk.orphans()
+    }
+
+    /// Gives up all files that are staged and not committed, as a real drive does with those that
+    /// have waited for an hour. Says how many they were.
+    pub fn discard_staged(&self) -> usize {
+        self.state.lock().disk.discard_staged()
+    }
+
+    /// Damages a row in the index: reads and scans that need it fail with [`Error::Corrupt`] until
+    /// it is committed again. `false` if there is no such row.
+    pub fn corrupt_index_entry(
+        &self,
+        record_key: &RecordKey,
+        created_seq: SequenceNumber,
+        seq: SequenceNumber,
+    ) -> bool {
+        self.state
+            .lock()
+            .disk
+            .corrupt_index_entry(record_key, created_seq, seq)
+    }
+
+    /// Flips a bit of a row in the log, of which the index still tells the head: reads that need
+    /// more fail with [`Error::Corrupt`], until it is committed again. `false` if there is none.
+    pub fn corrupt_log_record(
+        &self,
+        record_key: &RecordKey,
+        created_seq: SequenceNumber,
+        seq: SequenceNumber,
+    ) -> bool {
+        self.state
+            .lock()
+            .disk
+            .corrupt_log_record(record_key, created_seq, seq)
+    }
+
+    /// Flips a bit in byte `at` of a row's inline frame; `false` if there is none.
+    pub fn corrupt_inline(
+        &self,
+        record_key: &RecordKey,
+        created_seq: SequenceNumber,
+        seq: SequenceNumber,
+        offset: usize,
+    ) -> bool {
+        self.state
+            .lock()
+            .disk
+            .corrupt_inline(record_key, created_seq, seq, offset)
+    }
+
+    /// Flips a bit in byte `at` of a shard file; `false` if there is none.
+    pub fn corrupt_shard(&self, data: DataId, offset: usize) -> bool {
+        self.state.lock().disk.corrupt_shard(data, offset)
+    }
+
+    /// Removes a shard file and leaves its row; `false` if there is none.
+    pub fn remove_shard(&self, data: DataId) -> bool {
+        self.state.lock().disk.remove_shard(data)
+    }
+}
+
+impl MemoryDrive {
+    /// Does it now, or once a stall is over.
+    fn execute<T: Send + 'static>(
+        &self,
+        request: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,
+    ) -> DriveFuture<T> {
+        self.execute_or_queue(&[Fault::Stall], request)
+    }
+
+    /// Does it now, or once none of these faults is on.
+    fn execute_or_queue<T: Send + 'static>(
+        &self,
+        faults: &[Fault],
+        request: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,
+    ) -> DriveFuture<T> {
+        let mut state = self.state.lock();
+        if !faults.iter().any(|fault| state.faults.contains(fault)) {
+            return Box::pin(ready(request(&mut state)));
+        }
+        let (sender, receiver) = oneshot::channel();
+        let incarnation = state.incarnation;
+        state.queued.push_back(Box::new(move |state| {
+            let result = request(state);
+            if state.incarnation == incarnation {
+                // Nobody may be waiting any more; it happened all the same.
+                let _ = sender.send(result);
+            }
+        }));
+        Box::pin(async move { receiver.await.unwrap_or_else(|_| Err(restart_error())) })
+    }
+}
+
+impl State {
+    fn check(&self, access: Access) -> Result<(), Error> {
+        let has = |fault| self.faults.contains(&fault);
+        match access {
+            _ if has(Fault::Offline) => Err(Error::Offline("switched off".into())),
+            Access::Read if has(Fault::ReadError) => Err(Error::Io(std::io::ErrorKind::Other)),
+            Access::Write | Access::WriteData if has(Fault::ReadOnly) => Err(Error::ReadOnly),
+            Access::WriteData if has(Fault::Full) => Err(Error::Full),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_staging(&self, incarnation: u64) -> Result<(), Error> {
+        self.check(Access::WriteData)?;
+        if self.incarnation == incarnation {
+            Ok(())
+        } else {
+            Err(restart_error())
+        }
+    }
+
+    /// The next number of the seed (splitmix64).
+    fn random(&mut self) -> u64 {
+        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.seed;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+fn restart_error() -> Error {
+    Error::Offline("restarted".into())
+}
+
+impl Drive for MemoryDrive {
+    fn identity(&self) -> Identity {
+        Identity::clone(&self.identity)
+    }
+
+    fn status(&self) -> Status {
+        let state = self.state.lock();
+        let has = |fault| state.faults.contains(&fault);
+        if has(Fault::Offline) {
+            Status::Offline("switched off".into())
+        } else if has(Fault::Rebuilding) {
+            Status::Rebuilding
+        } else if has(Fault::ReadOnly) {
+            Status::ReadOnly
+        } else if has(Fault::Full) {
+            Status::Full
+        } else {
+            Status::Online
+        }
+    }
+
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        let is_object = commit.record.header.kind == RecordKind::Object;
+        let access = if is_object {
+            Access::WriteData
+        } else {
+            Access::Write
+        };
+        let delaying_faults = [Fault::Stall, Fault::LateCommits];
+        self.execute_or_queue(&delaying_faults, move |state| {
+            state.check(access).and_then(|()| state.disk.commit(commit))
+        })
+    }
+
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.execute(move |state| {
+            state.check(Access::Read)?;
+            if request.raise_fence.is_some() {
+                state.check(Access::Write)?;
+            }
+            state.disk.read_records(&request)
+        })
+    }
+
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        self.execute(move |state| {
+            state.scans += 1;
+            state
+                .check(Access::Read)
+                .and_then(|()| state.disk.scan(&scan))
+        })
+    }
+
+    fn mark_committed(&self, update: WatermarkUpdate) {
+        drop(self.execute(move |state| {
+            state.check(Access::Write)?;
+            state.disk.mark_committed(update);
+            Ok(())
+        }));
+    }
+
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.execute(move |state| {
+            state.check(Access::Write)?;
+            if state.faults.contains(&Fault::DiscardError) {
+                return Err(Error::Io(std::io::ErrorKind::Other));
+            }
+            state.disk.discard(&discard)
+        })
+    }
+
+    fn stage(
+        &self,
+        data: DataId,
+        _record_key: Arc<RecordKey>,
+    ) -> DriveFuture<Box<dyn ShardStager>> {
+        let drive = self.clone();
+        self.execute(move |state| {
+            state.check(Access::WriteData)?;
+            let stage = MemoryShardStager {
+                drive,
+                data,
+                bytes: Vec::new(),
+                incarnation: state.incarnation,
+            };
+            Ok(Box::new(stage) as Box<dyn ShardStager>)
+        })
+    }
+
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        let mut state = self.state.lock();
+        let missing = state.disk.pin(&files).into();
+        Box::new(MemoryShardReader {
+            drive: self.clone(),
+            files,
+            missing,
+            incarnation: state.incarnation,
+        })
+    }
+
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        self.execute(move |state| {
+            state.check(Access::Write)?;
+            state.disk.meta_write(writes);
+            Ok(())
+        })
+    }
+
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        self.execute(move |state| {
+            state.check(Access::Read)?;
+            Ok(state.disk.meta_scan(&prefix))
+        })
+    }
+
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        self.state.lock().disk.log_positions()
+    }
+}
+
+/// Shard files that somebody reads.
+struct MemoryShardReader {
+    drive: MemoryDrive,
+    files: Arc<[DataId]>,
+    missing: Arc<[DataId]>,
+    incarnation: u64,
+}
+
+impl ShardReader for MemoryShardReader {
+    fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
+        let missing = Arc::clone(&self.missing);
+        self.drive.execute(move |state| {
+            state.check(Access::Read)?;
+            state.disk.read_shard(read, &missing)
+        })
+    }
+}
+
+impl Drop for MemoryShardReader {
+    fn drop(&mut self) {
+        let mut state = self.drive.state.lock();
+        if state.incarnation == self.incarnation {
+            state.disk.unpin(&self.files);
+        }
+    }
+}
+
+/// A shard file in the making; it is on the disk only once it is finished.
+struct MemoryShardStager {
+    drive: MemoryDrive,
+    data: DataId,
+    bytes: Vec<u8>,
+    incarnation: u64,
+}
+
+impl ShardStager for MemoryShardStager {
+    fn append(
+        &mut self,
+        frames: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
+        self.bytes.extend_from_slice(&frames);
+        let incarnation = self.incarnation;
+        self.drive
+            .execute(move |state| state.check_staging(incarnation))
+    }
+
+    fn finish(self: Box<Self>) -> DriveFuture<StagedShard> {
+        let Self {
+            drive,
+            data,
+            bytes,
+            incarnation,
+        } = *self;
+        drive.execute(move |state| {
+            state.check_staging(incarnation)?;
+            let len = bytes.len() as u64;
+            state.disk.insert_staged(data, bytes);
+            Ok(StagedShard { data, len })
+        })
+    }
+}

@@ -1,0 +1,510 @@
+//! Commits, fences, what rows are returned, and which are dropped.
+
+use std::sync::Arc;
+
+use types::{Epoch, RecordKind, SequenceNumber, Slot};
+
+use super::DriveFactory;
+use super::fixture::{EPOCH, Harness, RecordBuilder, SLOT, data, fence, object, seq_at, watermark};
+use crate::api::{Error, VersionSelector, WatermarkUpdate};
+
+async fn new_harness(factory: &mut impl DriveFactory) -> Harness {
+    Harness::new(factory.create().await)
+}
+
+pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let (record_key, other) = (object("a"), object("a/b"));
+    assert_eq!(
+        harness.records(&record_key, VersionSelector::All).await,
+        [],
+        "an empty drive says absent"
+    );
+    let exact = harness
+        .try_records(&record_key, VersionSelector::Exact(seq_at(1), seq_at(1)))
+        .await;
+    assert_eq!(exact, Err(Error::Missing), "an exact row that is not there");
+    for len in [0, 1, 5_000, 128 * 1024] {
+        let builder = RecordBuilder::new(10 + len as u64).inline(len);
+        harness.commit(&record_key, &builder).await;
+        let (created_seq, seq) = (builder.header.created_seq, builder.header.seq);
+        for selector in [
+            VersionSelector::Exact(created_seq, seq),
+            VersionSelector::Latest,
+            VersionSelector::All,
+            VersionSelector::CreatedAt(created_seq),
+        ] {
+            let records = harness.records(&record_key, selector).await;
+            let first = records.first().expect("the committed row");
+            assert_eq!(first.header, builder.header, "{selector:?}");
+            assert_eq!(
+                first.record,
+                Some(builder.build()),
+                "files and tail, {selector:?}"
+            );
+            assert_eq!(first.inline, builder.inline, "the frame, {selector:?}");
+            assert!(!first.committed, "settled before anybody said so");
+        }
+    }
+    assert_eq!(
+        harness
+            .records(&record_key, VersionSelector::All)
+            .await
+            .len(),
+        4,
+        "unsettled rows stay"
+    );
+    assert_eq!(
+        harness.records(&other, VersionSelector::All).await,
+        [],
+        "another register"
+    );
+}
+
+pub(super) async fn commit_is_idempotent_and_rejects_conflicts(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("again");
+    let builder = RecordBuilder::new(5).inline(100);
+    let first = harness.commit(&record_key, &builder).await;
+    let again = harness.commit(&record_key, &builder).await;
+    assert!(
+        first.position > 0 && again.position > 0,
+        "positions count from 1"
+    );
+    let mut other = builder.clone();
+    other.header.data_id = data(777);
+    let conflict = harness.try_commit(&record_key, &other).await;
+    assert_eq!(
+        conflict,
+        Err(Error::SequenceConflict(seq_at(5))),
+        "the same order with other data"
+    );
+    let records = harness.records(&record_key, VersionSelector::All).await;
+    assert_eq!(records.len(), 1, "a repeated commit is one row");
+    assert_eq!(
+        records[0].record,
+        Some(builder.build()),
+        "a refused commit changes nothing"
+    );
+    let healed = RecordBuilder {
+        inline: Some(vec![9; 132].into()),
+        ..builder
+    };
+    harness.commit(&record_key, &healed).await;
+    let records = harness.records(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records[0].inline, healed.inline,
+        "a repeated commit brings a new frame"
+    );
+}
+
+pub(super) async fn long_history_includes_only_first_frames(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("long");
+    let builder = |sequence| RecordBuilder::new(sequence).inline(100 << 10);
+    for sequence in 1..=5 {
+        harness.commit(&record_key, &builder(sequence)).await;
+    }
+    let records = harness.records(&record_key, VersionSelector::All).await;
+    assert!(records.iter().all(|response| response.record.is_some()));
+    let has_frame: Vec<bool> = records
+        .iter()
+        .map(|response| response.inline.is_some())
+        .collect();
+    assert_eq!(has_frame, [true, true, true, false, false]);
+    let records = harness
+        .records(&record_key, VersionSelector::Exact(seq_at(2), seq_at(2)))
+        .await;
+    assert!(
+        records[0].inline == builder(2).inline,
+        "the others are asked for"
+    );
+}
+
+pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("fenced");
+    let builder = RecordBuilder::new(1);
+    harness.commit(&record_key, &builder).await;
+    let records = harness.fenced_read(&record_key, fence(EPOCH + 5)).await;
+    assert_eq!(
+        records.map(|records| records.len()),
+        Ok(1),
+        "raise and read in one"
+    );
+    let fenced = Error::Fenced {
+        stored: fence(EPOCH + 5).epoch,
+    };
+    assert_eq!(
+        harness
+            .try_commit(&record_key, &RecordBuilder::new(2))
+            .await
+            .err(),
+        Some(fenced.clone())
+    );
+    assert_eq!(
+        harness.try_commit(&record_key, &builder).await.err(),
+        Some(fenced.clone()),
+        "even a repeat"
+    );
+    assert_eq!(
+        harness
+            .discard(&record_key, &[(seq_at(1), seq_at(1))], &[])
+            .await,
+        Err(fenced.clone())
+    );
+    assert_eq!(
+        harness.fenced_read(&record_key, fence(EPOCH + 4)).await,
+        Err(fenced)
+    );
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        [(1, 1, false)],
+        "refused, yet done"
+    );
+    let equal = harness
+        .commit_with_fence(fence(EPOCH + 5), &record_key, &RecordBuilder::new(3))
+        .await;
+    assert!(equal.is_ok(), "an equal fence passes: {equal:?}");
+    // A request that fails otherwise has raised all the same.
+    let unstaged = RecordBuilder::new(4).file(data(4));
+    let higher = harness
+        .commit_with_fence(fence(EPOCH + 6), &record_key, &unstaged)
+        .await;
+    assert_eq!(higher, Err(Error::NotStaged(data(4))));
+    let drive = factory.reopen(harness.drive).await;
+    let harness = Harness::new(drive);
+    let fenced = Error::Fenced {
+        stored: fence(EPOCH + 6).epoch,
+    };
+    let late = harness
+        .commit_with_fence(fence(EPOCH + 5), &record_key, &RecordBuilder::new(5))
+        .await;
+    assert_eq!(late.err(), Some(fenced), "fences outlive a restart");
+    let slot = crate::api::Fence {
+        slot: Slot::new(SLOT + 1),
+        epoch: Epoch::new(1, 1),
+    };
+    let other_slot = harness
+        .commit_with_fence(slot, &object("other slot"), &RecordBuilder::new(1))
+        .await;
+    assert!(other_slot.is_ok(), "a fence is of one slot: {other_slot:?}");
+}
+
+pub(super) async fn each_selector_returns_matching_records(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("wants");
+    let builders = [
+        RecordBuilder::new(1),
+        RecordBuilder::new(2).null(),
+        RecordBuilder::with_seqs(seq_at(1), seq_at(3)),
+        RecordBuilder::new(4).kind(RecordKind::DeleteMarker),
+        RecordBuilder::new(5).null(),
+        RecordBuilder::with_seqs(seq_at(4), seq_at(6)).kind(RecordKind::Tombstone),
+    ];
+    for builder in &builders {
+        harness.commit(&record_key, builder).await;
+    }
+    let records = |list: &[(u64, u64)]| -> Vec<(u64, u64, bool)> {
+        list.iter()
+            .map(|(created_seq, seq)| (*created_seq, *seq, false))
+            .collect()
+    };
+    let all = records(&[(5, 5), (4, 6), (4, 4), (2, 2), (1, 3), (1, 1)]);
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        all,
+        "newest born, then newest order"
+    );
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::Latest).await,
+        all,
+        "nothing is settled"
+    );
+    assert_eq!(
+        harness
+            .summary(&record_key, VersionSelector::CreatedAt(seq_at(1)))
+            .await,
+        records(&[(1, 3), (1, 1)])
+    );
+    assert_eq!(
+        harness
+            .summary(&record_key, VersionSelector::CreatedAt(seq_at(9)))
+            .await,
+        []
+    );
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::Null).await,
+        records(&[(5, 5), (2, 2)])
+    );
+    assert_eq!(
+        harness
+            .summary(&record_key, VersionSelector::Exact(seq_at(4), seq_at(6)))
+            .await,
+        records(&[(4, 6)])
+    );
+    let missing = harness
+        .try_records(&record_key, VersionSelector::Exact(seq_at(6), seq_at(4)))
+        .await;
+    assert_eq!(missing, Err(Error::Missing));
+    let all = harness.records(&record_key, VersionSelector::All).await;
+    assert!(
+        all.iter().all(|response| response.record.is_some()),
+        "all rows come whole"
+    );
+    let created_seq = harness
+        .records(&record_key, VersionSelector::CreatedAt(seq_at(4)))
+        .await;
+    assert!(
+        created_seq[1].record.is_some(),
+        "the newest that is no tombstone comes whole"
+    );
+    let exact = harness
+        .records(&record_key, VersionSelector::Exact(seq_at(4), seq_at(6)))
+        .await;
+    assert!(
+        exact[0].record.is_some(),
+        "an exact row comes whole, a tombstone too"
+    );
+}
+
+pub(super) async fn latest_stops_at_committed_live_version(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("latest");
+    for sequence in 1..=3 {
+        harness
+            .commit(&record_key, &RecordBuilder::new(sequence))
+            .await;
+    }
+    harness.mark_committed(2).await;
+    let latest = harness.summary(&record_key, VersionSelector::Latest).await;
+    assert_eq!(
+        latest,
+        [(3, 3, false), (2, 2, true)],
+        "past the unsettled, not past the settled"
+    );
+    harness.mark_committed(3).await;
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::Latest).await,
+        [(3, 3, true)]
+    );
+    // An unsettled tombstone of the newest version: the next one may turn out current.
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::with_seqs(seq_at(3), seq_at(4)).kind(RecordKind::Tombstone),
+        )
+        .await;
+    let latest = harness.summary(&record_key, VersionSelector::Latest).await;
+    assert_eq!(
+        latest,
+        [(3, 4, false), (3, 3, true), (2, 2, true)],
+        "past a tombstone"
+    );
+    harness.mark_committed(4).await;
+    let latest = harness.summary(&record_key, VersionSelector::Latest).await;
+    assert_eq!(
+        latest,
+        [(3, 4, true), (2, 2, true)],
+        "past a settled tombstone"
+    );
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::new(5).kind(RecordKind::DeleteMarker),
+        )
+        .await;
+    harness.mark_committed(5).await;
+    let latest = harness.records(&record_key, VersionSelector::Latest).await;
+    assert_eq!(latest.len(), 1, "a settled marker ends the walk");
+    assert!(latest[0].record.is_some(), "a marker is a likely answer");
+}
+
+pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("settle");
+    for builder in [
+        RecordBuilder::new(1),
+        RecordBuilder::new(2),
+        RecordBuilder::with_seqs(seq_at(1), seq_at(3)),
+        RecordBuilder::with_seqs(seq_at(1), seq_at(5)),
+    ] {
+        harness.commit(&record_key, &builder).await;
+    }
+    harness.mark_committed(2).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    let expected = [(2, 2, true), (1, 5, false), (1, 3, false), (1, 1, true)];
+    assert_eq!(
+        records, expected,
+        "nothing newer of version 1 is settled yet"
+    );
+    harness.mark_committed(4).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(2, 2, true), (1, 5, false), (1, 3, true)],
+        "3 replaces 1, and 5 stays"
+    );
+    harness.mark_committed(2).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(2, 2, true), (1, 5, false), (1, 3, true)],
+        "marks never fall"
+    );
+    let stale = WatermarkUpdate {
+        watermarks: vec![watermark(EPOCH - 1, 99), watermark(EPOCH + 1, 99)],
+        ..WatermarkUpdate::default()
+    };
+    harness.apply_watermarks(stale).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(2, 2, true), (1, 5, false), (1, 3, true)],
+        "marks of other epochs"
+    );
+    // The mark was there before the row: heal comes late.
+    harness.mark_committed(10).await;
+    harness
+        .commit(&record_key, &RecordBuilder::with_seqs(seq_at(2), seq_at(7)))
+        .await;
+    harness.barrier().await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(2, 7, true), (1, 5, true)],
+        "a row that arrives settled replaces too"
+    );
+    harness
+        .commit(
+            &record_key,
+            &RecordBuilder::with_seqs(seq_at(1), seq_at(9)).kind(RecordKind::Tombstone),
+        )
+        .await;
+    harness.barrier().await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(2, 7, true), (1, 9, true)],
+        "a settled tombstone stays"
+    );
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        records,
+        "and all that outlives a restart"
+    );
+}
+
+pub(super) async fn null_versions_supersede_each_other(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("null");
+    for builder in [
+        RecordBuilder::new(1).null(),
+        RecordBuilder::new(2),
+        RecordBuilder::new(3).null(),
+        RecordBuilder::new(4).null(),
+    ] {
+        harness.commit(&record_key, &builder).await;
+    }
+    harness.mark_committed(3).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        records,
+        [(4, 4, false), (3, 3, true), (2, 2, true)],
+        "of one version id"
+    );
+    harness.mark_committed(4).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(records, [(4, 4, true), (2, 2, true)], "other versions stay");
+}
+
+pub(super) async fn floor_marks_earlier_epochs_committed(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("floors");
+    let old = SequenceNumber::new(Epoch::new(1, EPOCH - 3), 50);
+    harness
+        .commit(&record_key, &RecordBuilder::with_seqs(old, old))
+        .await;
+    harness.commit(&record_key, &RecordBuilder::new(1)).await;
+    let slot = Slot::new(SLOT);
+    let floors = |index| WatermarkUpdate {
+        floors: vec![(slot, Epoch::new(1, index))],
+        ..WatermarkUpdate::default()
+    };
+    harness.apply_watermarks(floors(EPOCH - 3)).await;
+    let committed =
+        |records: Vec<(u64, u64, bool)>| records.iter().map(|record| record.2).collect::<Vec<_>>();
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        committed(records),
+        [false, false],
+        "a floor is not below itself"
+    );
+    harness.apply_watermarks(floors(EPOCH)).await;
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        committed(records),
+        [false, true],
+        "every sequence of every epoch below"
+    );
+    harness.apply_watermarks(floors(EPOCH - 5)).await;
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    let records = harness.summary(&record_key, VersionSelector::All).await;
+    assert_eq!(
+        committed(records),
+        [false, true],
+        "floors never fall, and outlive a restart"
+    );
+}
+
+pub(super) async fn discard_removes_only_listed_records(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let (record_key, other) = (object("discard"), object("discard2"));
+    for sequence in 1..=3 {
+        harness
+            .commit(&record_key, &RecordBuilder::new(sequence))
+            .await;
+        harness.commit(&other, &RecordBuilder::new(sequence)).await;
+    }
+    let targets = [
+        (seq_at(3), seq_at(3)),
+        (seq_at(1), seq_at(1)),
+        (seq_at(9), seq_at(9)),
+    ];
+    assert_eq!(harness.discard(&record_key, &targets, &[]).await, Ok(()));
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        [(2, 2, false)]
+    );
+    assert_eq!(
+        harness.discard(&record_key, &targets, &[]).await,
+        Ok(()),
+        "done again"
+    );
+    let raised = Arc::clone(&record_key);
+    harness
+        .fenced_read(&raised, fence(EPOCH))
+        .await
+        .expect("an equal fence passes");
+    let harness = Harness::new(factory.reopen(harness.drive).await);
+    assert_eq!(
+        harness.summary(&record_key, VersionSelector::All).await,
+        [(2, 2, false)],
+        "they stay gone"
+    );
+    assert_eq!(
+        harness.summary(&other, VersionSelector::All).await.len(),
+        3,
+        "another register"
+    );
+    harness.commit(&record_key, &RecordBuilder::new(3)).await;
+    assert_eq!(
+        harness
+            .summary(&record_key, VersionSelector::All)
+            .await
+            .len(),
+        2,
+        "the drive keeps no grudge"
+    );
+}

@@ -1,0 +1,414 @@
+//! From a request's claim to an identity.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{
+    AccessKey, Action, Claim, ConditionValues, Endpoint, FormClaim, Identity, Owner, RequestView,
+    Resource, SecretKey, SessionKey, Verified, verify_metrics_token,
+};
+use cluster_state::{ClusterState, State};
+use parking_lot::RwLock;
+use s3_types::{Domains, ErrorCode, S3Error};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use types::Timestamp;
+
+use crate::error::map_auth_error;
+use crate::key_owner::{AccessKeyOwner, KeyOwnerCache};
+use crate::pause::{PAUSE_THRESHOLD, PauseDetector};
+use crate::policy_cache::PolicyCache;
+use crate::request_context::{RequestContext, set_name};
+use crate::session_registry::SessionRegistry;
+
+/// So many requests at once may ask the ledger's leader for a key that nobody knows here. Whoever makes keys up must
+/// not hold up others while the leader does not answer.
+const UNKNOWN_KEY_LOOKUPS_MAX: usize = 32;
+/// For so long after a pause requests wait for what was missed. Then this node counts as cut off.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Tells who sends requests, and what they may do.
+pub struct Iam {
+    cluster_state: Arc<ClusterState>,
+    key_owners: KeyOwnerCache,
+    providers: RwLock<BTreeSet<String>>,
+    policies: Arc<PolicyCache>,
+    sessions: SessionRegistry,
+    pauses: PauseDetector,
+    unknown_key_lookups: Semaphore,
+    staleness_max: Option<Duration>,
+    root_disabled: bool,
+}
+
+/// Why a request for metrics is rejected.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ScrapeError {
+    /// The bearer token is not valid. Holds the access key that it names, if it names one.
+    InvalidToken(String),
+    /// There is no token, or its user may not read metrics.
+    Denied,
+}
+
+/// A request whose signature holds, or that has none.
+pub struct AuthenticatedRequest {
+    /// Whose it is.
+    pub identity: Identity,
+    /// What was verified of it.
+    pub verified: Option<Verified>,
+    /// All intent, as of then.
+    pub state: Arc<State>,
+    pub(crate) key_owner: Option<Arc<AccessKeyOwner>>,
+}
+
+impl AuthenticatedRequest {
+    fn signed(verified: Verified, key_owner: Arc<AccessKeyOwner>, state: Arc<State>) -> Self {
+        Self {
+            identity: Identity::from_verified(
+                &verified,
+                key_owner.owner.clone(),
+                key_owner.session.clone(),
+            ),
+            verified: Some(verified),
+            state,
+            key_owner: Some(key_owner),
+        }
+    }
+
+    /// The same, unless it was signed in version 2, which covers neither all of a query nor a body.
+    pub fn require_sigv4(self) -> Result<Self, S3Error> {
+        match self.verified.as_ref().is_some_and(Verified::is_version_2) {
+            true => Err(map_auth_error(&auth::Error::UnsupportedMechanism)),
+            false => Ok(self),
+        }
+    }
+
+    /// Whether a user signed themselves, or root: no program, and no session.
+    pub fn uses_primary_key(&self) -> bool {
+        let key = self.identity.access_key().map(AccessKey::as_str);
+        let root = self
+            .state
+            .root
+            .as_ref()
+            .map(|root| root.access_key.as_str());
+        key.is_some() && key == self.identity.user().or(root)
+    }
+}
+
+impl Iam {
+    /// By what this ledger holds, whenever it is asked; on a node that is cut off, for no longer than `staleness_max`.
+    pub fn new(cluster_state: Arc<ClusterState>, staleness_max: Option<Duration>) -> Self {
+        Self {
+            cluster_state,
+            key_owners: KeyOwnerCache::default(),
+            providers: RwLock::default(),
+            policies: Arc::default(),
+            unknown_key_lookups: Semaphore::new(UNKNOWN_KEY_LOOKUPS_MAX),
+            sessions: SessionRegistry::default(),
+            pauses: PauseDetector::default(),
+            staleness_max,
+            root_disabled: false,
+        }
+    }
+
+    /// Sets whether to reject the root credential, and root's sessions and service accounts.
+    pub fn with_root_disabled(self, root_disabled: bool) -> Self {
+        Self {
+            root_disabled,
+            ..self
+        }
+    }
+
+    /// Whether requests on behalf of root are rejected.
+    pub fn is_root_disabled(&self) -> bool {
+        self.root_disabled
+    }
+
+    /// Lets in whom these services have vouched for, by what guests' names begin with, or as [`DIRECTORY`](crate::DIRECTORY).
+    /// One that is asked no more would never say that somebody has left, so their sessions and keys do not count.
+    pub fn set_enabled_providers(&self, providers: BTreeSet<String>) {
+        *self.providers.write() = providers;
+    }
+
+    fn check_enabled(&self, key_owner: &AccessKeyOwner, now: Timestamp) -> Result<(), S3Error> {
+        let reason = match key_owner.provider() {
+            _ if self.root_disabled && matches!(key_owner.owner, Owner::Root) => {
+                "Root access is disabled by API_ROOT_ACCESS=off; use another administrator."
+            }
+            _ if !key_owner.is_enabled(now) => {
+                "Your account is disabled; please contact your administrator."
+            }
+            Some(provider) if !self.providers.read().contains(provider) => {
+                "The identity provider that vouched for you is switched off, or not known to this node."
+            }
+            _ => return Ok(()),
+        };
+        Err(S3Error::new(ErrorCode::InvalidAccessKeyId, reason))
+    }
+
+    /// The sessions that this node knows of.
+    pub fn sessions(&self) -> &SessionRegistry {
+        &self.sessions
+    }
+
+    /// Notices when this process stands still, for as long as it is polled.
+    pub async fn run_pause_detector(&self) {
+        self.pauses.run().await;
+    }
+
+    /// Applies first what this node missed while it stood still.
+    async fn catch_up(&self) {
+        if self.cluster_state.staleness() <= PAUSE_THRESHOLD {
+            return;
+        }
+        let deadline = self.pauses.tick().map(|resumed| resumed + CATCH_UP_TIMEOUT);
+        if let Some(deadline) = deadline.filter(|deadline| *deadline > Instant::now()) {
+            let _ = timeout_at(deadline, self.cluster_state.barrier()).await;
+        }
+    }
+
+    /// Refuses once this node is cut off for too long to know who may do what.
+    pub fn check_staleness(&self) -> Result<(), S3Error> {
+        match self.staleness_max {
+            Some(max) if self.cluster_state.staleness() > max => {
+                let reason =
+                    "This node is cut off from the others, and no longer knows who may do what.";
+                Err(S3Error::new(ErrorCode::ServiceUnavailable, reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Who sent a request to this endpoint.
+    pub async fn authenticate(
+        &self,
+        view: &RequestView<'_>,
+        domains: &Domains,
+        endpoint: Endpoint<'_>,
+        now: Timestamp,
+    ) -> Result<AuthenticatedRequest, S3Error> {
+        let claim = Claim::parse(view).map_err(|error| map_auth_error(&error))?;
+        let verify = |key_owner: &AccessKeyOwner| match &claim {
+            Claim::Anonymous => Err(auth::Error::SignatureMismatch),
+            Claim::V4(claim) => {
+                let key = key_owner.signing_key(claim.scope());
+                claim.verify(view, &key, endpoint, now)
+            }
+            Claim::V2(claim) => {
+                let bucket = domains.bucket_from_headers(view.headers);
+                claim.verify(view, bucket.as_deref(), &key_owner.secret, now)
+            }
+        };
+        self.verify_credential(claim.credential(), verify, now)
+            .await
+    }
+
+    /// Who signed the policy of a form, by its fields.
+    pub async fn authenticate_form(
+        &self,
+        fields: &BTreeMap<String, String>,
+        endpoint: Endpoint<'_>,
+        now: Timestamp,
+    ) -> Result<AuthenticatedRequest, S3Error> {
+        let claim = FormClaim::parse(fields).map_err(|error| map_auth_error(&error))?;
+        let verify = |key_owner: &AccessKeyOwner| {
+            claim
+                .as_ref()
+                .ok_or(auth::Error::SignatureMismatch)?
+                .verify(&key_owner.secret, endpoint)
+        };
+        self.verify_credential(claim.as_ref().map(FormClaim::credential), verify, now)
+            .await
+    }
+
+    /// The identity of an access key and its token, once a signature holds by their secret.
+    async fn verify_credential(
+        &self,
+        credential: Option<(&AccessKey, Option<&str>)>,
+        verify: impl FnOnce(&AccessKeyOwner) -> Result<Verified, auth::Error>,
+        now: Timestamp,
+    ) -> Result<AuthenticatedRequest, S3Error> {
+        self.catch_up().await;
+        self.check_staleness()?;
+        let Some((claimed, token)) = credential else {
+            return Ok(AuthenticatedRequest {
+                identity: Identity::Anonymous,
+                verified: None,
+                state: self.cluster_state.view(),
+                key_owner: None,
+            });
+        };
+        let (state, key_owner) = match token {
+            None => self.resolve_access_key(claimed).await?,
+            Some(token) => self.resolve_session(claimed, token, now).await?,
+        };
+        let verified = verify(&key_owner).map_err(|error| map_auth_error(&error))?;
+        self.check_enabled(&key_owner, now)?;
+        if let Some(session) = &key_owner.session {
+            self.sessions.record(session, now);
+        }
+        Ok(AuthenticatedRequest::signed(verified, key_owner, state))
+    }
+
+    /// Checks that the credential of a request in progress is still valid, and returns the caller
+    /// with the current cluster state.
+    ///
+    /// The age of the signature is not checked again, so an upload may outlast its presigned URL.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the credential has since been removed, disabled, revoked or changed, or has expired.
+    pub async fn reauthenticate(
+        &self,
+        ctx: &RequestContext,
+        now: Timestamp,
+    ) -> Result<(RequestContext, Arc<State>), S3Error> {
+        self.catch_up().await;
+        self.check_staleness()?;
+        let state = self.cluster_state.view();
+        let Some((key, before)) = ctx.identity().access_key().zip(ctx.key_owner()) else {
+            return Ok((ctx.refreshed(None, now), state));
+        };
+        let current = match &before.session {
+            Some(session) if session.expires_ms <= now.as_millis() => {
+                return Err(map_auth_error(&auth::Error::ExpiredToken));
+            }
+            Some(session) => {
+                let (session, secret) = (session.clone(), before.secret.clone());
+                let current =
+                    AccessKeyOwner::for_session(session, secret, before.token_key_id, &state);
+                Arc::new(current.ok_or(ErrorCode::InvalidTokenId)?)
+            }
+            None => self
+                .key_owners
+                .get(key, &state)
+                .filter(|current| current.owner == before.owner)
+                .ok_or(ErrorCode::InvalidAccessKeyId)?,
+        };
+        if current.secret != before.secret {
+            return Err(map_auth_error(&auth::Error::SignatureMismatch));
+        }
+        self.check_enabled(&current, now)?;
+        Ok((ctx.refreshed(Some(current), now), state))
+    }
+
+    /// Whoever is behind an identity, to be asked about. Root is asked nothing.
+    pub fn request_context(
+        &self,
+        request: &AuthenticatedRequest,
+        context: impl FnOnce() -> ConditionValues,
+    ) -> RequestContext {
+        RequestContext::new(request, Arc::clone(&self.policies), context)
+    }
+
+    /// Whether the token of a scraper is of somebody who may read metrics. The ledger is asked nothing: a node that is cut off
+    /// says so there.
+    pub fn authorize_scrape(
+        &self,
+        token: &str,
+        context: ConditionValues,
+        now: Timestamp,
+    ) -> Result<(), ScrapeError> {
+        let state = self.cluster_state.view();
+        let key_owner = |key: &AccessKey| {
+            let key_owner = self.key_owners.get(key, &state);
+            key_owner.filter(|key_owner| self.check_enabled(key_owner, now).is_ok())
+        };
+        let mut claimed = String::new();
+        let verified = verify_metrics_token(token, now, |key| {
+            claimed.push_str(key.as_str());
+            Some(key_owner(key)?.secret.clone())
+        });
+        let found =
+            verified.and_then(|verified| Some((key_owner(verified.access_key())?, verified)));
+        let (key_owner, verified) = found.ok_or(ScrapeError::InvalidToken(claimed))?;
+        let scraper = AuthenticatedRequest::signed(verified, key_owner, Arc::clone(&state));
+        let ctx = self.request_context(&scraper, || context);
+        let permit = ctx.authorize(&state, Action::Prometheus, Resource::Service);
+        permit.map(drop).map_err(|_| ScrapeError::Denied)
+    }
+
+    /// Whether the policies that a guest is to have deny them a session.
+    pub fn denies_web_identity(&self, owner: &Owner, mut context: ConditionValues) -> bool {
+        let (Owner::Federated(name, policies), state) = (owner, self.cluster_state.view()) else {
+            return false;
+        };
+        set_name(&mut context, name);
+        context.limit_work();
+        let mut policies = policies
+            .iter()
+            .filter_map(|policy| self.policies.by_name(&state, policy));
+        let action = Action::AssumeRoleWithWebIdentity;
+        policies.any(|policy| policy.denies(Some(name), action, &Resource::Service, &context))
+    }
+
+    /// The secret of whoever signed, for documents that nobody else may read.
+    pub fn secret(&self, request: &AuthenticatedRequest) -> Option<SecretKey> {
+        request
+            .key_owner
+            .as_ref()
+            .map(|key_owner| key_owner.secret.clone())
+    }
+
+    /// Who has an access key.
+    async fn resolve_access_key(
+        &self,
+        claimed: &AccessKey,
+    ) -> Result<(Arc<State>, Arc<AccessKeyOwner>), S3Error> {
+        let find = |state: &Arc<State>| match state.root {
+            Some(_) => Ok(self.key_owners.get(claimed, state)),
+            None => Err(ErrorCode::ServiceUnavailable.into()),
+        };
+        let found = self.find_with_barrier(find).await?;
+        found.ok_or_else(|| ErrorCode::InvalidAccessKeyId.into())
+    }
+
+    /// Whose session a token is of. Only one that was signed here, or names a key that may be new, has the ledger asked.
+    async fn resolve_session(
+        &self,
+        claimed: &AccessKey,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<(Arc<State>, Arc<AccessKeyOwner>), S3Error> {
+        let invalid = || map_auth_error(&auth::Error::InvalidToken);
+        let id = SessionKey::key_id_of(token).ok_or_else(invalid)?;
+        let find = |state: &Arc<State>| {
+            if state.session_keys.may_be_unreplicated(id) {
+                return Ok(None);
+            }
+            let key = state.session_keys.get(id).ok_or_else(invalid)?;
+            let (session, secret) = key
+                .verify(token, now)
+                .map_err(|error| map_auth_error(&error))?;
+            match session.access_key == claimed.as_str() {
+                true => Ok(AccessKeyOwner::for_session(session, secret, id, state).map(Arc::new)),
+                false => Err(ErrorCode::InvalidTokenId.into()),
+            }
+        };
+        let found = self.find_with_barrier(find).await?;
+        found.ok_or_else(|| ErrorCode::InvalidTokenId.into())
+    }
+
+    /// Looks somebody up. If nobody is known here, another node may have made them a moment ago.
+    async fn find_with_barrier(
+        &self,
+        find: impl Fn(&Arc<State>) -> Result<Option<Arc<AccessKeyOwner>>, S3Error>,
+    ) -> Result<Option<(Arc<State>, Arc<AccessKeyOwner>)>, S3Error> {
+        let state = self.cluster_state.view();
+        if let Some(key_owner) = find(&state)? {
+            return Ok(Some((state, key_owner)));
+        }
+        let busy = |_| S3Error::from(ErrorCode::SlowDown);
+        let _permit = self.unknown_key_lookups.try_acquire().map_err(busy)?;
+        if let Err(error) = self.cluster_state.barrier().await {
+            tracing::warn!(%error, "a key is not known here, and nobody says whether there is one");
+            return Err(ErrorCode::ServiceUnavailable.into());
+        }
+        let state = self.cluster_state.view();
+        let found = find(&state)?;
+        Ok(found.map(|key_owner| (state, key_owner)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

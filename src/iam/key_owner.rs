@@ -1,0 +1,161 @@
+//! Whose an access key is. In the ledger's state that lies in a score of places in memory, few of which are in a cache of the
+//! processor if users are many: so it is looked up once, and kept in one.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use auth::{AccessKey, Owner, Policy, Scope, SecretKey, Session, SigningKey};
+use cluster_state::{ChangeToken, Credential, Identities, State};
+use parking_lot::Mutex;
+use types::Timestamp;
+
+/// What a directory is called among the services that vouch for somebody.
+pub const LDAP_PROVIDER: &str = "ldap";
+/// The cache is cleared when it holds this many access keys.
+const CACHED_KEYS_MAX: usize = 40_000;
+
+/// Whose secret a signature must be made with.
+pub(crate) struct AccessKeyOwner {
+    pub(crate) owner: Owner,
+    pub(crate) secret: SecretKey,
+    pub(crate) session: Option<Session>,
+    /// The ID of the key that signed the session's token.
+    pub(crate) token_key_id: u64,
+    /// What the owner calls themselves, if a directory knows them.
+    pub(crate) login: Option<String>,
+    pub(crate) groups: Vec<String>,
+    enabled: bool,
+    expires_ms: Option<u64>,
+    /// The last one: but for sessions, which are not kept, it is derived once per day and region.
+    signing_key: Mutex<Option<SigningKey>>,
+    /// Of which identities all this is.
+    version: ChangeToken<Identities>,
+    policies: OnceLock<AttachedPolicies>,
+}
+
+/// The policies of somebody, and of their groups. `None` if one of them cannot be had.
+pub(crate) type AttachedPolicies = Option<Arc<[Arc<Policy>]>>;
+
+impl AccessKeyOwner {
+    fn new(owner: Owner, secret: SecretKey, state: &State) -> Self {
+        let (user, enabled) = match &owner {
+            Owner::User(name) => {
+                let user = state.identities.users.get(name);
+                (user, user.is_some_and(|user| user.enabled))
+            }
+            Owner::Root | Owner::Federated(..) => (None, true),
+        };
+        Self {
+            login: user.and_then(|user| user.login.clone()),
+            groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
+            owner,
+            secret,
+            session: None,
+            token_key_id: 0,
+            enabled,
+            expires_ms: None,
+            signing_key: Mutex::default(),
+            version: state.identities.change_token(),
+            policies: OnceLock::new(),
+        }
+    }
+
+    /// Of root's own key, a user's, or one that was made for a program.
+    fn for_access_key(name: &str, state: &State) -> Option<Self> {
+        let key_owner = |owner, credential: &Credential| {
+            Self::new(owner, SecretKey::new(credential.secret_key.clone()), state)
+        };
+        let root = state.root.as_ref()?;
+        if name == root.access_key {
+            return Some(key_owner(Owner::Root, root));
+        }
+        // Whom a directory knows has no secret to sign with.
+        let user = state.identities.users.get(name);
+        if let Some(user) = user.filter(|user| user.login.is_none()) {
+            return Some(key_owner(Owner::User(name.to_owned()), &user.credential));
+        }
+        let key = state.identities.service_accounts.get(name)?;
+        let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
+        let key_owner = key_owner(owner, &key.credential);
+        Some(Self {
+            enabled: key_owner.enabled && key.enabled,
+            expires_ms: key.expires_ms,
+            ..key_owner
+        })
+    }
+
+    /// Of a session, unless it was ended.
+    pub(crate) fn for_session(
+        session: Session,
+        secret: SecretKey,
+        token_key_id: u64,
+        state: &State,
+    ) -> Option<Self> {
+        let is_valid = state.identities.is_session_valid(&session)
+            && state.session_keys.get(token_key_id).is_some();
+        let key_owner = is_valid.then(|| Self::new(session.owner.clone(), secret, state))?;
+        let session = Some(session);
+        Some(Self {
+            session,
+            token_key_id,
+            ..key_owner
+        })
+    }
+
+    pub(crate) fn is_enabled(&self, now: Timestamp) -> bool {
+        self.enabled && self.expires_ms.is_none_or(|end| end > now.as_millis())
+    }
+
+    /// The other service that knows the owner, if it is not the ledger alone.
+    pub(crate) fn provider(&self) -> Option<&str> {
+        match &self.owner {
+            Owner::Federated(name, _) => name.split('=').next(),
+            Owner::Root | Owner::User(_) => self.login.as_ref().map(|_| LDAP_PROVIDER),
+        }
+    }
+
+    /// The owner's policies in a state, which may be a later one.
+    pub(crate) fn policies(
+        &self,
+        state: &State,
+        look_up: impl FnOnce() -> AttachedPolicies,
+    ) -> AttachedPolicies {
+        match self.version == state.identities.change_token() {
+            true => self.policies.get_or_init(look_up).clone(),
+            false => look_up(),
+        }
+    }
+
+    pub(crate) fn signing_key(&self, scope: &Scope) -> SigningKey {
+        let mut last = self.signing_key.lock();
+        last.take_if(|key| key.scope() != scope);
+        let derive = || SigningKey::derive(&self.secret, scope.clone());
+        last.get_or_insert_with(derive).clone()
+    }
+}
+
+/// Those that were asked for, for as long as the state is the very same.
+#[derive(Default)]
+pub(crate) struct KeyOwnerCache(Mutex<CacheState>);
+
+#[derive(Default)]
+struct CacheState {
+    state: Weak<State>,
+    by_key: HashMap<AccessKey, Arc<AccessKeyOwner>>,
+}
+
+impl KeyOwnerCache {
+    pub(crate) fn get(&self, key: &AccessKey, state: &Arc<State>) -> Option<Arc<AccessKeyOwner>> {
+        let mut cache = self.0.lock();
+        if cache.state.as_ptr() != Arc::as_ptr(state) || cache.by_key.len() >= CACHED_KEYS_MAX {
+            cache.state = Arc::downgrade(state);
+            cache.by_key = HashMap::new();
+        }
+        if let Some(key_owner) = cache.by_key.get(key) {
+            return Some(Arc::clone(key_owner));
+        }
+        let key_owner = Arc::new(AccessKeyOwner::for_access_key(key.as_str(), state)?);
+        cache.by_key.insert(key.clone(), Arc::clone(&key_owner));
+        Some(key_owner)
+    }
+}

@@ -1,0 +1,225 @@
+//! Policies, ready to decide.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, built_in};
+use cluster_state::State;
+use parking_lot::Mutex;
+use types::{BucketId, BucketName};
+
+use crate::key_owner::{AccessKeyOwner, AttachedPolicies};
+
+/// So many of each kind are kept ready.
+const CACHE_ENTRIES_MAX: usize = 4096;
+
+/// Memory for the parsed policies of sessions, and again for those of service accounts.
+const CREDENTIAL_POLICY_BYTES_MAX: usize = 16 << 20;
+/// Memory for parsed bucket policies.
+const BUCKET_POLICY_BYTES_MAX: usize = 64 << 20;
+
+/// Policies that were read, each with what tells it from the next one of the same place.
+struct VersionedCache<K, V> {
+    bytes_max: usize,
+    cache: Mutex<CacheState<K, V>>,
+}
+
+struct CacheState<K, V> {
+    entries: HashMap<K, (V, Arc<Policy>)>,
+    /// The size of all policies inserted since the cache was last cleared.
+    bytes: usize,
+}
+
+impl<K: Hash + Eq, V: PartialEq + Clone> VersionedCache<K, V> {
+    fn new(bytes_max: usize) -> Self {
+        let entries = HashMap::new();
+        let cache = Mutex::new(CacheState { entries, bytes: 0 });
+        Self { bytes_max, cache }
+    }
+
+    /// Returns the cached policy, or parses it. `version_len` is the heap size of `version`.
+    fn get_or_parse<Q>(
+        &self,
+        key: &Q,
+        (version, version_len): (&V, usize),
+        parse: impl FnOnce() -> Result<Policy, MalformedPolicy>,
+    ) -> Result<Arc<Policy>, MalformedPolicy>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
+    {
+        if let Some((cached_version, policy)) = self.cache.lock().entries.get(key)
+            && cached_version == version
+        {
+            return Ok(Arc::clone(policy));
+        }
+        // Parsed without the lock, so that one caller's large policy does not block the others.
+        let policy = Arc::new(parse()?);
+        let size = policy.memory_size() + version_len;
+        let mut cache = self.cache.lock();
+        if cache.entries.len() >= CACHE_ENTRIES_MAX
+            || cache.bytes.saturating_add(size) > self.bytes_max
+        {
+            cache.entries.clear();
+            cache.bytes = 0;
+        }
+        cache.bytes = cache.bytes.saturating_add(size);
+        let entry = (version.clone(), Arc::clone(&policy));
+        cache.entries.insert(key.to_owned(), entry);
+        Ok(policy)
+    }
+}
+
+/// The policies of buckets and sessions by their text, and those with names and of keys by the entry that wrote them.
+pub(crate) struct PolicyCache {
+    buckets: VersionedCache<BucketId, String>,
+    sessions: VersionedCache<String, String>,
+    named: VersionedCache<String, u64>,
+    service_accounts: VersionedCache<String, u64>,
+}
+
+impl Default for PolicyCache {
+    fn default() -> Self {
+        Self {
+            buckets: VersionedCache::new(BUCKET_POLICY_BYTES_MAX),
+            sessions: VersionedCache::new(CREDENTIAL_POLICY_BYTES_MAX),
+            // Only administrators create these, and cached users keep them in memory anyway.
+            named: VersionedCache::new(usize::MAX),
+            service_accounts: VersionedCache::new(CREDENTIAL_POLICY_BYTES_MAX),
+        }
+    }
+}
+
+impl PolicyCache {
+    /// All that have a say when somebody does something in a bucket, or elsewhere. `None` if one of them is
+    /// not understood, or is gone: what it denies is not known, so nothing is allowed.
+    pub(crate) fn policy_set(
+        &self,
+        state: &State,
+        (identity, key_owner): (&Identity, Option<&AccessKeyOwner>),
+        bucket: Option<&BucketName>,
+    ) -> Option<PolicySet> {
+        let mut policy_set = PolicySet::default();
+        let identities = &state.identities;
+        let root = state.root.as_ref().map(|root| root.access_key.as_str());
+        let key = identity.access_key().map(AccessKey::as_str);
+        if let Some(session) = identity.session() {
+            if let Some(text) = &session.policy {
+                let parse = || Policy::parse_for_identity(text);
+                let policy =
+                    self.sessions
+                        .get_or_parse(&session.access_key, (text, text.len()), parse);
+                policy_set.inline = Some(ok_or_log(&session.access_key, policy)?);
+            }
+        } else if let Some(key) = key.filter(|key| Some(*key) != identity.user().or(root)) {
+            // It was made for a program.
+            let account = identities.service_accounts.get(key)?;
+            if let Some(text) = &account.policy {
+                let parse = || Policy::parse_for_identity(text);
+                let policy = self
+                    .service_accounts
+                    .get_or_parse(key, (&account.revision, 0), parse);
+                policy_set.inline = Some(ok_or_log(key, policy)?);
+            }
+        }
+        if let Identity::Root(_) = identity {
+            return Some(policy_set);
+        }
+        if let Some(key_owner) = key_owner {
+            policy_set.user =
+                key_owner.policies(state, || self.attached_to(state, &key_owner.owner))?;
+        }
+        let bucket = bucket.and_then(|name| Some((name, state.buckets.get(name.as_str())?)));
+        if let Some((name, bucket)) = bucket
+            && let Some(text) = &bucket.policy
+        {
+            let parse = || Policy::parse_for_bucket(text, name);
+            let policy = self
+                .buckets
+                .get_or_parse(&bucket.id(), (text, text.len()), parse);
+            policy_set.bucket = Some(ok_or_log(name.as_str(), policy)?);
+        }
+        Some(policy_set)
+    }
+
+    fn attached_to(&self, state: &State, owner: &Owner) -> AttachedPolicies {
+        let identities = &state.identities;
+        let names = match owner {
+            Owner::Root => BTreeSet::new(),
+            Owner::User(name) => identities.effective_policies(identities.users.get(name)?),
+            Owner::Federated(_, names) => names.iter().map(String::as_str).collect(),
+        };
+        // Disabling a group must not grant access, so its Deny statements stay in force.
+        let denials = disabled_group_policies(state, owner)
+            .map(|name| Some(Arc::new(self.by_name(state, name)?.only_denials())));
+        names
+            .into_iter()
+            .map(|name| self.by_name(state, name))
+            .chain(denials)
+            .collect()
+    }
+
+    pub(crate) fn by_name(&self, state: &State, name: &str) -> Option<Arc<Policy>> {
+        let policy = match state.identities.policies.get(name) {
+            Some(policy) => {
+                let parse = || Policy::parse_for_identity(&policy.text.decompress());
+                self.named.get_or_parse(name, (&policy.revision, 0), parse)
+            }
+            None => {
+                let text = built_in(name)?;
+                self.named
+                    .get_or_parse(name, (&0, 0), || Policy::parse_for_identity(text))
+            }
+        };
+        ok_or_log(name, policy)
+    }
+}
+
+/// Returns the names of the policies attached to the disabled groups of a user.
+fn disabled_group_policies<'a>(
+    state: &'a State,
+    owner: &Owner,
+) -> impl Iterator<Item = &'a String> {
+    let user = match owner {
+        Owner::User(name) => state.identities.users.get(name),
+        Owner::Root | Owner::Federated(..) => None,
+    };
+    user.into_iter()
+        .flat_map(|user| &user.groups)
+        .filter_map(|name| state.identities.groups.get(name))
+        .filter(|group| !group.enabled)
+        .flat_map(|group| &group.policies)
+}
+
+fn ok_or_log(name: &str, parsed: Result<Arc<Policy>, MalformedPolicy>) -> Option<Arc<Policy>> {
+    let log = |error: &MalformedPolicy| tracing::error!(%error, name, "a policy is not understood");
+    parsed.inspect_err(log).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cached_session_policies_stay_within_their_memory() {
+        const WILDCARDS: usize = 1900;
+        /// A parsed `?` takes at least this many bytes.
+        const WILDCARD_SIZE: usize = 32;
+        let arn = format!("arn:aws:s3:::{}", "?".repeat(WILDCARDS));
+        let text =
+            format!(r#"{{"Statement":{{"Effect":"Allow","Action":"s3:*","Resource":"{arn}"}}}}"#);
+        let parsed = Policy::parse_for_identity(&text).unwrap();
+        let sessions = PolicyCache::default().sessions;
+        for session in 0..1000 {
+            let (name, version) = (session.to_string(), (&text, text.len()));
+            let policy = sessions.get_or_parse(&name, version, || Ok(parsed.clone()));
+            assert!(policy.is_ok());
+            let cached = sessions.cache.lock().entries.len();
+            assert!(
+                (1..=CREDENTIAL_POLICY_BYTES_MAX / (WILDCARDS * WILDCARD_SIZE)).contains(&cached)
+            );
+        }
+    }
+}

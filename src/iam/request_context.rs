@@ -1,0 +1,371 @@
+//! Whoever sends a request, and what policies may ask of it.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use auth::{
+    Action, ConditionValues, Denied, Identity, Permit, PolicySet, Resource, authorize,
+    authorize_self_service,
+};
+use cluster_state::{ANONYMOUS_PRINCIPAL, Bucket, Principal, ROOT_PRINCIPAL, State};
+use http::HeaderMap;
+use http::header::{REFERER, USER_AGENT};
+use parking_lot::Mutex;
+use s3_types::{ErrorCode, S3Error};
+use types::{BucketName, Timestamp};
+
+use crate::authenticator::AuthenticatedRequest;
+use crate::key_owner::AccessKeyOwner;
+use crate::policy_cache::PolicyCache;
+
+/// How long a loop over buckets or keys may evaluate policies before it yields.
+const TIME_SLICE: Duration = Duration::from_millis(1);
+const TIME_KEYS: [&str; 2] = ["aws:CurrentTime", "aws:EpochTime"];
+const GROUP_KEYS: [&str; 2] = ["aws:groups", "ldap:groups"];
+
+/// Where a request comes from.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientConnection {
+    /// The other end of the connection.
+    pub address: IpAddr,
+    /// Whether that is encrypted.
+    pub secure: bool,
+}
+
+/// Whoever sent a request.
+pub struct RequestContext {
+    identity: Identity,
+    key_owner: Option<Arc<AccessKeyOwner>>,
+    context: ConditionValues,
+    /// Whether what the request itself says is too long to decide by.
+    is_overlong: bool,
+    policies: Arc<PolicyCache>,
+    /// When the request last yielded between decisions.
+    slice_started: Mutex<Instant>,
+}
+
+impl RequestContext {
+    pub(crate) fn new(
+        request: &AuthenticatedRequest,
+        policies: Arc<PolicyCache>,
+        context: impl FnOnce() -> ConditionValues,
+    ) -> Self {
+        let identity = request.identity.clone();
+        let root = request
+            .state
+            .root
+            .as_ref()
+            .map(|root| root.access_key.as_str());
+        let key = identity.access_key().map(|key| key.as_str());
+        let mut conditions = ConditionValues::default();
+        // Root itself is asked nothing, only keys of root's are.
+        if key.is_none() || key != root {
+            conditions = context();
+            conditions.limit_work();
+            conditions.set(
+                "aws:PrincipalType",
+                match (key, identity.session()) {
+                    (None, _) => "Anonymous",
+                    (_, None) => "User",
+                    (_, Some(_)) => "AssumedRole",
+                },
+            );
+        }
+        let is_overlong = conditions.is_overlong();
+        for (key, values) in identity
+            .session()
+            .into_iter()
+            .flat_map(|session| &session.claims)
+        {
+            values.iter().for_each(|value| conditions.set(key, value));
+        }
+        if let Some((name, key_owner)) = identity.user().zip(request.key_owner.as_ref()) {
+            set_name(&mut conditions, name);
+            set_groups(&mut conditions, key_owner);
+            if let Some(login) = key_owner.login.as_deref() {
+                conditions.set("ldap:user", name);
+                // Without one, no variable stands for it.
+                if !login.is_empty() {
+                    conditions.set("ldap:username", login);
+                }
+            }
+        }
+        Self {
+            identity,
+            key_owner: request.key_owner.clone(),
+            context: conditions,
+            is_overlong,
+            policies,
+            slice_started: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Who it is.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Returns the principal whose limits apply when this caller changes the cluster state.
+    ///
+    /// Administrators are the callers who could raise the limits, or grant themselves that right.
+    pub fn principal(&self, state: &State) -> Principal {
+        let is_allowed = |action| self.authorize(state, action, Resource::Service).is_ok();
+        if is_allowed(Action::ConfigUpdate) || is_allowed(Action::AttachUserOrGroupPolicy) {
+            return Principal::Administrator;
+        }
+        let name = match &self.identity {
+            Identity::Anonymous => ANONYMOUS_PRINCIPAL,
+            Identity::User(_, name) => name,
+            Identity::Root(_) => ROOT_PRINCIPAL,
+        };
+        Principal::Tenant(name.to_owned())
+    }
+
+    pub(crate) fn key_owner(&self) -> Option<&AccessKeyOwner> {
+        self.key_owner.as_deref()
+    }
+
+    /// Returns the same caller and request, with the current time and group memberships.
+    pub(crate) fn refreshed(&self, key_owner: Option<Arc<AccessKeyOwner>>, now: Timestamp) -> Self {
+        let mut ctx = self.without_keys(&[TIME_KEYS, GROUP_KEYS].concat());
+        set_time(&mut ctx.context, now);
+        if let Some(key_owner) = &key_owner {
+            set_groups(&mut ctx.context, key_owner);
+        }
+        ctx.key_owner = key_owner;
+        ctx
+    }
+
+    /// Returns whether a bucket's policy could allow an anonymous caller one of `actions` on some
+    /// object, given what is known of the request so far.
+    pub fn could_allow_anonymous(
+        &self,
+        state: &State,
+        actions: &[Action],
+        bucket: &BucketName,
+    ) -> Result<bool, S3Error> {
+        let policy_set = self.policy_set(state, &Resource::Bucket(bucket.clone()))?;
+        Ok(policy_set.bucket.is_some_and(|policy| {
+            let mut actions = actions.iter();
+            actions.any(|action| policy.could_allow_anonymous(*action, bucket, &self.context))
+        }))
+    }
+
+    /// Fails if a policy explicitly denies the action, whether or not another one allows it.
+    pub fn check_not_denied(
+        &self,
+        state: &State,
+        action: Action,
+        resource: &Resource,
+    ) -> Result<(), S3Error> {
+        let policy_set = self.policy_set(state, resource)?;
+        self.check_not_denied_by(&policy_set, action, resource, &ConditionValues::default())
+    }
+
+    /// Decides, by what is intended in `state`.
+    pub fn authorize(
+        &self,
+        state: &State,
+        action: Action,
+        resource: Resource,
+    ) -> Result<Permit, S3Error> {
+        let policy_set = self.policy_set(state, &resource)?;
+        self.decide(|| authorize(&self.identity, action, resource, &policy_set, &self.context))
+    }
+
+    /// Decides by these policies, which may ask for more than every request has.
+    pub fn authorize_with(
+        &self,
+        policy_set: &PolicySet,
+        action: Action,
+        resource: Resource,
+        extra: &ConditionValues,
+    ) -> Result<Permit, S3Error> {
+        let mut context = Cow::Borrowed(&self.context);
+        if !extra.is_empty() {
+            context.to_mut().extend(extra);
+        }
+        self.decide(|| authorize(&self.identity, action, resource, policy_set, &context))
+    }
+
+    /// Decides on what everybody may do with what is theirs, unless it is denied.
+    pub fn authorize_self_service(&self, state: &State, action: Action) -> Result<Permit, S3Error> {
+        let policy_set = self.policy_set(state, &Resource::Service)?;
+        self.decide(|| authorize_self_service(&self.identity, action, &policy_set, &self.context))
+    }
+
+    /// Runs a decision, and explains a denial that is due to the work budget.
+    fn decide<T>(&self, decision: impl FnOnce() -> Result<T, Denied>) -> Result<T, S3Error> {
+        let overruns = self.context.overruns();
+        decision().map_err(|Denied| match self.context.overruns() == overruns {
+            true => ErrorCode::AccessDenied.into(),
+            false => over_budget(),
+        })
+    }
+
+    /// Yields to other tasks once the request has used its time slice.
+    ///
+    /// Call this before each decision of a loop over buckets or keys.
+    pub async fn yield_if_busy(&self) {
+        loop {
+            let started = *self.slice_started.lock();
+            if started.elapsed() < TIME_SLICE {
+                return;
+            }
+            tokio::task::yield_now().await;
+            // Concurrent futures of one request share the slice that the first of them starts.
+            let mut current = self.slice_started.lock();
+            if *current == started {
+                *current = Instant::now();
+                return;
+            }
+        }
+    }
+
+    /// Runs the decisions for one bucket of a listing, after yielding if necessary.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if the caller's own policies exceed the work budget, because the listing
+    /// would be incomplete. If the bucket has a policy, an overrun hides only that bucket:
+    /// otherwise its owner could break the listings of all users.
+    pub async fn decide_listed<T>(
+        &self,
+        bucket: &Bucket,
+        decisions: impl FnOnce() -> T,
+    ) -> Result<T, S3Error> {
+        self.yield_if_busy().await;
+        let overruns = self.context.overruns();
+        let result = decisions();
+        match self.context.overruns() == overruns || bucket.policy.is_some() {
+            true => Ok(result),
+            false => Err(over_budget()),
+        }
+    }
+
+    /// The same one, now that one more key is known.
+    #[must_use]
+    pub fn with_key(&self, key: &str, value: &str) -> Self {
+        let mut context = self.context.clone();
+        context.set(key, value);
+        self.with_context(context)
+    }
+
+    /// Returns the same caller with additional values of condition keys.
+    #[must_use]
+    pub fn with_keys(&self, extra: &ConditionValues) -> Self {
+        let mut context = self.context.clone();
+        context.extend(extra);
+        self.with_context(context)
+    }
+
+    /// Returns the same caller without the values of these condition keys.
+    #[must_use]
+    pub fn without_keys(&self, keys: &[&str]) -> Self {
+        let mut context = self.context.clone();
+        for key in keys {
+            context.remove(key);
+        }
+        self.with_context(context)
+    }
+
+    fn with_context(&self, context: ConditionValues) -> Self {
+        Self {
+            identity: self.identity.clone(),
+            key_owner: self.key_owner.clone(),
+            context,
+            is_overlong: self.is_overlong,
+            policies: Arc::clone(&self.policies),
+            slice_started: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Refuses what a policy denies, whether or not any allows it.
+    pub fn check_not_denied_by(
+        &self,
+        policy_set: &PolicySet,
+        action: Action,
+        resource: &Resource,
+        extra: &ConditionValues,
+    ) -> Result<(), S3Error> {
+        let (user, mut context) = (self.identity.user(), self.context.clone());
+        context.extend(extra);
+        let mut policies = policy_set
+            .user
+            .iter()
+            .chain(&policy_set.inline)
+            .chain(&policy_set.bucket);
+        let denies = |policy: &Arc<auth::Policy>| policy.denies(user, action, resource, &context);
+        self.decide(|| match policies.any(denies) {
+            true => Err(Denied),
+            false => Ok(()),
+        })
+    }
+
+    /// Whether the policy of this name speaks of a bucket.
+    pub fn policy_mentions_bucket(&self, state: &State, policy: &str, bucket: &BucketName) -> bool {
+        self.policies
+            .by_name(state, policy)
+            .is_some_and(|policy| policy.mentions_bucket(bucket))
+    }
+
+    /// The policies that have a say on a resource.
+    pub fn policy_set(&self, state: &State, resource: &Resource) -> Result<PolicySet, S3Error> {
+        if self.is_overlong {
+            let reason = "A value that policies may ask for, such as the Referer, is too long.";
+            return Err(S3Error::new(ErrorCode::AccessDenied, reason));
+        }
+        let caller = (&self.identity, self.key_owner.as_deref());
+        let policy_set = self.policies.policy_set(state, caller, resource.bucket());
+        policy_set.ok_or_else(|| ErrorCode::AccessDenied.into())
+    }
+}
+
+fn over_budget() -> S3Error {
+    let reason = "Access denied: the policies are too expensive to evaluate for this request. \
+               Use fewer or simpler wildcards.";
+    S3Error::new(ErrorCode::AccessDenied, reason)
+}
+
+/// Tells policies what a user or a guest is called.
+pub(crate) fn set_name(context: &mut ConditionValues, name: &str) {
+    context.set("aws:username", name);
+    context.set("aws:userid", name);
+    context.set("aws:PrincipalArn", format!("arn:aws:iam:::user/{name}"));
+}
+
+fn set_groups(context: &mut ConditionValues, key_owner: &AccessKeyOwner) {
+    let [all_groups, ldap_groups] = GROUP_KEYS;
+    for group in &key_owner.groups {
+        context.set(all_groups, group.as_str());
+        if key_owner.login.is_some() {
+            context.set(ldap_groups, group.as_str());
+        }
+    }
+}
+
+fn set_time(context: &mut ConditionValues, now: Timestamp) {
+    for key in TIME_KEYS {
+        context.set(key, now.as_secs().to_string());
+    }
+}
+
+/// What policies may ask of every request.
+pub fn base_conditions(
+    headers: &HeaderMap,
+    caller: ClientConnection,
+    now: Timestamp,
+) -> ConditionValues {
+    let mut context = ConditionValues::default();
+    context.set("aws:SourceIp", caller.address.to_canonical().to_string());
+    context.set("aws:SecureTransport", caller.secure.to_string());
+    set_time(&mut context, now);
+    for (name, key) in [(USER_AGENT, "aws:UserAgent"), (REFERER, "aws:Referer")] {
+        if let Some(value) = headers.get(name) {
+            context.set(key, String::from_utf8_lossy(value.as_bytes()));
+        }
+    }
+    context
+}

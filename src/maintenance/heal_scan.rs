@@ -1,0 +1,299 @@
+//! Counting everything again: at the start, when a drive comes back, when hints were lost, and
+//! until nothing is lacking.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use store::{HealDepth, ScanStats, Store, VerifiedDrive};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::config::{MaintenanceConfigWatch, throttle};
+use crate::environment::ClusterEnvironment;
+use crate::stats::MaintenanceStats;
+
+/// The first wait before what could not be healed is counted again.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Why and when to count again.
+#[derive(Debug)]
+struct ScanSchedule {
+    due: bool,
+    not_before: Instant,
+    retry_delay: Duration,
+    offline_drives: usize,
+    /// What the last recount said.
+    healed: bool,
+}
+
+impl ScanSchedule {
+    fn new(now: Instant, offline_drives: usize) -> Self {
+        Self {
+            due: true,
+            not_before: now,
+            retry_delay: MIN_RETRY_DELAY,
+            offline_drives,
+            healed: false,
+        }
+    }
+
+    /// Notes how things are. Says whether to count now.
+    fn should_scan(&mut self, now: Instant, offline_drives: usize, lost_hints: bool) -> bool {
+        if offline_drives != self.offline_drives {
+            self.healed = false;
+            self.due = true;
+        }
+        if offline_drives < self.offline_drives {
+            (self.not_before, self.retry_delay) = (now, MIN_RETRY_DELAY);
+        }
+        self.offline_drives = offline_drives;
+        self.due |= lost_hints;
+        self.due && now >= self.not_before
+    }
+
+    /// Notes what a recount found, and whether every slot of this process is counted by now.
+    fn on_scan_finished(
+        &mut self,
+        now: Instant,
+        scan_stats: &ScanStats,
+        all_slots_scanned: bool,
+        max_retry_delay: Duration,
+    ) {
+        self.healed = scan_stats.is_healed() && all_slots_scanned;
+        self.due = !self.healed;
+        let needs_confirmation =
+            scan_stats.complete && scan_stats.unhealed == 0 && scan_stats.repaired > 0;
+        if self.healed || needs_confirmation {
+            (self.not_before, self.retry_delay) = (now, MIN_RETRY_DELAY);
+        } else {
+            self.not_before = now + self.retry_delay;
+            self.retry_delay = (self.retry_delay * 2).min(max_retry_delay);
+        }
+    }
+
+    fn is_heal_complete(&self, degraded: bool) -> bool {
+        self.healed && !self.due && !degraded
+    }
+}
+
+/// Recounts whenever there is a reason to, and tells after each which drives have everything.
+pub(crate) async fn run(
+    store: Arc<Store>,
+    config_rx: MaintenanceConfigWatch,
+    stats: Arc<MaintenanceStats>,
+    environment: Arc<dyn ClusterEnvironment>,
+    up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
+) {
+    let persisted = store.load_unhealed().await;
+    let scanning = scan_loop(&store, &config_rx, &stats, &*environment, &up_to_date_tx);
+    join(scanning, persist_unhealed(&store, &config_rx, persisted)).await;
+}
+
+/// Has the drives keep which shards are bad, whenever that has changed. Not the recount's job: one may take hours.
+async fn persist_unhealed(
+    store: &Store,
+    config_rx: &MaintenanceConfigWatch,
+    mut persisted: Vec<u8>,
+) {
+    loop {
+        sleep(config_rx.current().poll_interval).await;
+        store.save_unhealed(&mut persisted).await;
+    }
+}
+
+async fn scan_loop(
+    store: &Store,
+    config_rx: &MaintenanceConfigWatch,
+    stats: &MaintenanceStats,
+    environment: &dyn ClusterEnvironment,
+    up_to_date_tx: &watch::Sender<Vec<VerifiedDrive>>,
+) {
+    let mut schedule = ScanSchedule::new(Instant::now(), store.offline_drive_count());
+    let mut damage_changes = 0;
+    loop {
+        let changes = store.counters().damage_changes();
+        if std::mem::replace(&mut damage_changes, changes) != changes {
+            // Update the gauges soon, but scan at most a tenth of the time for that.
+            let soon = Instant::now() + stats.scan_elapsed() * 10;
+            schedule.not_before = schedule.not_before.min(soon);
+        }
+        let lost_hints = store.take_heal_scan_due();
+        if schedule.should_scan(Instant::now(), store.offline_drive_count(), lost_hints) {
+            stats.set_heal_complete(false);
+            let (scan_stats, drives) = scan_once(store, config_rx, stats, environment).await;
+            store.queue_remote_unhealed();
+            up_to_date_tx.send_replace(drives);
+            schedule.on_scan_finished(
+                Instant::now(),
+                &scan_stats,
+                store.all_slots_verified(),
+                config_rx.current().max_retry_delay,
+            );
+            if schedule.healed {
+                // Other nodes may still be healing their keys.
+                tracing::debug!(
+                    registers = scan_stats.keys,
+                    "heal scan of this node's keys found nothing to repair"
+                );
+            } else {
+                let ScanStats {
+                    keys: record_keys,
+                    examined,
+                    repaired,
+                    lost,
+                    unhealed,
+                    complete,
+                    ..
+                } = scan_stats;
+                tracing::info!(
+                    record_keys,
+                    examined,
+                    repaired,
+                    lost,
+                    unhealed,
+                    complete,
+                    "recounted: not all is whole, or it was just made so"
+                );
+            }
+        }
+        stats.set_heal_complete(schedule.is_heal_complete(store.is_degraded()));
+        sleep(config_rx.current().poll_interval).await;
+    }
+}
+
+async fn scan_once(
+    store: &Store,
+    config_rx: &MaintenanceConfigWatch,
+    stats: &MaintenanceStats,
+    environment: &dyn ClusterEnvironment,
+) -> (ScanStats, Vec<VerifiedDrive>) {
+    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut before = ScanStats::default();
+    let scan_started = Instant::now();
+    stats.set_scan_progress(0, Duration::ZERO);
+    loop {
+        let step_started = Instant::now();
+        let more = scan.step().await;
+        let scan_stats = scan.stats();
+        stats.record_scan_step(&before, &scan_stats);
+        stats.set_scan_progress(scan.keys_visited(), scan_started.elapsed());
+        before = scan_stats;
+        if !more {
+            stats.record_scan_end(&scan_stats);
+            return (scan_stats, scan.verified_drives().to_vec());
+        }
+        yield_to_clients(step_started, config_rx, environment).await;
+    }
+}
+
+/// Pauses after a step, if anybody gains by it.
+async fn yield_to_clients(
+    step_started: Instant,
+    config_rx: &MaintenanceConfigWatch,
+    environment: &dyn ClusterEnvironment,
+) {
+    if environment.has_active_clients() {
+        throttle(step_started, config_rx.current().heal_duty_percent).await;
+    } else {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Timestamp;
+
+    use super::*;
+    use crate::config::MaintenanceConfig;
+
+    const CLEAN_SCAN: ScanStats = ScanStats {
+        keys: 9,
+        examined: 0,
+        repaired: 0,
+        collected: 0,
+        discarded: 0,
+        lost: 0,
+        undecidable: 0,
+        unhealed: 0,
+        complete: true,
+    };
+    const MAX_DELAY: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn repairs_need_confirming_scan() {
+        let now = Instant::now();
+        let mut schedule = ScanSchedule::new(now, 0);
+        assert!(schedule.should_scan(now, 0, false), "at the start");
+        let repaired = ScanStats {
+            repaired: 3,
+            ..CLEAN_SCAN
+        };
+        schedule.on_scan_finished(now, &repaired, true, MAX_DELAY);
+        assert!(!schedule.is_heal_complete(false) && schedule.should_scan(now, 0, false));
+        schedule.on_scan_finished(now, &CLEAN_SCAN, true, MAX_DELAY);
+        assert!(schedule.is_heal_complete(false) && !schedule.should_scan(now, 0, false));
+        assert!(!schedule.is_heal_complete(true), "a hint waits");
+        assert!(schedule.should_scan(now, 0, true), "hints were lost");
+        assert!(!schedule.is_heal_complete(false));
+        schedule.on_scan_finished(now, &CLEAN_SCAN, false, MAX_DELAY);
+        assert!(
+            !schedule.is_heal_complete(false),
+            "it was granted another slot"
+        );
+        assert!(schedule.should_scan(now + MIN_RETRY_DELAY, 0, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backs_off_until_drive_returns() {
+        let now = Instant::now();
+        let mut schedule = ScanSchedule::new(now, 1);
+        let incomplete = ScanStats {
+            complete: false,
+            ..CLEAN_SCAN
+        };
+        let mut waits = Vec::new();
+        let mut at = now;
+        for _ in 0..8 {
+            assert!(schedule.should_scan(at, 1, false));
+            schedule.on_scan_finished(at, &incomplete, true, MAX_DELAY);
+            assert!(!schedule.should_scan(at, 1, false) && !schedule.is_heal_complete(false));
+            waits.push((schedule.not_before - at).as_secs());
+            at = schedule.not_before;
+        }
+        assert_eq!(waits, [2, 4, 8, 16, 32, 60, 60, 60]);
+        schedule.on_scan_finished(at, &incomplete, true, MAX_DELAY);
+        assert!(schedule.should_scan(at, 0, false), "the drive is back");
+        schedule.on_scan_finished(at, &CLEAN_SCAN, true, MAX_DELAY);
+        assert!(schedule.is_heal_complete(false));
+        schedule.should_scan(at, 1, false);
+        assert!(!schedule.is_heal_complete(false), "one went away");
+    }
+
+    struct Clients(bool);
+
+    impl ClusterEnvironment for Clients {
+        fn is_clock_in_sync(&self, _: Timestamp) -> bool {
+            true
+        }
+
+        fn has_active_clients(&self) -> bool {
+            self.0
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throttles_only_while_clients_are_active() {
+        for (environment, total_secs) in [(Clients(true), 2), (Clients(false), 1)] {
+            let step_started = Instant::now();
+            sleep(Duration::from_secs(1)).await;
+            yield_to_clients(
+                step_started,
+                &MaintenanceConfigWatch::from(MaintenanceConfig::default()),
+                &environment,
+            )
+            .await;
+            assert_eq!(step_started.elapsed().as_secs(), total_secs);
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Reading every shard again, slowly, for ever.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use store::{HealDepth, ScanStats, Store};
+use tokio::time::{Instant, sleep};
+use types::Slot;
+
+use crate::config::{MaintenanceConfig, MaintenanceConfigWatch, throttle};
+use crate::stats::MaintenanceStats;
+
+/// Under which name the drives keep how far the scrub is.
+const PROGRESS_KEY: &str = "upkeep/scrub";
+/// How often that is written.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Between two scrubs at least.
+const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// How long it waits for a drive that is away, whose shards it would pass by, or for slots. Longer than a node takes to start again.
+const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// How far the scrub is: `seconds since 1970 of the last end (8, little endian) ‖ position`.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Progress {
+    finished_secs: u64,
+    /// Where to go on; empty between scrubs.
+    position: Vec<u8>,
+}
+
+impl Progress {
+    fn encode(&self) -> Vec<u8> {
+        [self.finished_secs.to_le_bytes().as_slice(), &self.position].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (finished_secs, position) = bytes.split_first_chunk()?;
+        Some(Self {
+            finished_secs: u64::from_le_bytes(*finished_secs),
+            position: position.to_vec(),
+        })
+    }
+}
+
+/// Scrubs, waits, and scrubs again. Goes on after a restart where it was.
+pub(crate) async fn run(
+    store: Arc<Store>,
+    mut config_rx: MaintenanceConfigWatch,
+    stats: Arc<MaintenanceStats>,
+) {
+    let saved = store.load_checkpoint(PROGRESS_KEY).await;
+    let saved = saved.and_then(|saved| Progress::decode(&saved));
+    // A new deployment has nothing to scrub for a while.
+    let mut progress = saved.unwrap_or_else(|| Progress {
+        finished_secs: now(),
+        position: Vec::new(),
+    });
+    store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
+    loop {
+        if progress.position.is_empty() {
+            let started = now();
+            let delay = |config: &MaintenanceConfig| {
+                time_until_next_scrub(progress.finished_secs, started, config.scrub_interval)
+                    .max(SCRUB_INTERVAL_MIN)
+            };
+            config_rx.sleep_for(delay).await;
+        }
+        scrub(&store, &config_rx, &stats, &mut progress).await;
+        store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
+    }
+}
+
+async fn scrub(
+    store: &Store,
+    config_rx: &MaintenanceConfigWatch,
+    stats: &MaintenanceStats,
+    progress: &mut Progress,
+) {
+    wait_for_slots(store, config_rx.current()).await;
+    let mut scan = store.heal_scan(HealDepth::Shards, Some(&progress.position));
+    let mut before = ScanStats::default();
+    let mut last_checkpoint = Instant::now();
+    let mut known_offline = 0;
+    loop {
+        known_offline = wait_for_drives(store, config_rx.current(), known_offline).await;
+        let started = Instant::now();
+        let more = scan.step().await;
+        let scan_stats = scan.stats();
+        stats.record_scrub_step(&before, &scan_stats);
+        before = scan_stats;
+        if !more {
+            break;
+        }
+        if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
+            last_checkpoint = Instant::now();
+            progress.position = scan.position();
+            store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
+        }
+        throttle(started, config_rx.current().scrub_duty_percent).await;
+    }
+    stats.record_scrub_end(&before);
+    tracing::info!(census = ?before, "scrubbed");
+    *progress = Progress {
+        finished_secs: now(),
+        position: Vec::new(),
+    };
+}
+
+/// A node that returns gets its slots back after some seconds, in which it would pass by all that is there.
+async fn wait_for_slots(store: &Store, config: MaintenanceConfig) {
+    let deadline = Instant::now() + AVAILABILITY_TIMEOUT;
+    let holds_any = || (0..Slot::COUNT).any(|slot| store.holds_lease(Slot::new(slot)));
+    while !holds_any() && Instant::now() < deadline {
+        sleep(config.poll_interval).await;
+    }
+}
+
+/// Waits while more drives are away than were `missed` before, and says how many are then. It gives up in the end: what
+/// is left matters most while a drive is dead.
+async fn wait_for_drives(store: &Store, config: MaintenanceConfig, known_offline: usize) -> usize {
+    let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
+    while store.offline_drive_count() > known_offline && Instant::now() < deadline {
+        sleep(config.poll_interval).await;
+    }
+    store.offline_drive_count()
+}
+
+/// How long to wait. A clock that was set back does not put the scrub off for longer than that.
+fn time_until_next_scrub(finished_secs: u64, now: u64, interval: Duration) -> Duration {
+    interval.saturating_sub(Duration::from_secs(now.saturating_sub(finished_secs)))
+}
+
+fn now() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| since.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_round_trips_and_rejects_short_input() {
+        for position in [vec![], vec![0, 1, 2, 255]] {
+            let progress = Progress {
+                finished_secs: 1_800_000_000,
+                position,
+            };
+            assert_eq!(Progress::decode(&progress.encode()), Some(progress));
+        }
+        assert_eq!(Progress::decode(&[1, 2, 3]), None);
+    }
+
+    #[test]
+    fn restart_does_not_postpone_scrub() {
+        let week = Duration::from_secs(604_800);
+        assert_eq!(time_until_next_scrub(1_000, 1_000, week), week);
+        assert_eq!(
+            time_until_next_scrub(1_000, 605_000, week),
+            Duration::from_secs(800)
+        );
+        assert_eq!(time_until_next_scrub(1_000, 700_000, week), Duration::ZERO);
+        assert_eq!(
+            time_until_next_scrub(1_000, 5, week),
+            week,
+            "the clock was set back"
+        );
+    }
+}

@@ -1,0 +1,168 @@
+//! What upkeep did, for metrics and for people.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use store::ScanStats;
+
+/// Counters of a process's upkeep, since its start.
+#[derive(Debug, Default)]
+pub struct MaintenanceStats {
+    hints: AtomicU64,
+    repaired: AtomicU64,
+    collected: AtomicU64,
+    discarded: AtomicU64,
+    heal_scans: AtomicU64,
+    scanned_keys: AtomicU64,
+    scan_progress: AtomicU64,
+    scan_elapsed_ms: AtomicU64,
+    last_scan_keys: AtomicU64,
+    is_scanning: AtomicBool,
+    scrubs: AtomicU64,
+    scrubbed_keys: AtomicU64,
+    undecidable: AtomicU64,
+    lost: AtomicU64,
+    unhealed: AtomicU64,
+    heal_complete: AtomicBool,
+}
+
+impl MaintenanceStats {
+    /// Registers healed because a read or write noted them.
+    pub fn hints(&self) -> u64 {
+        self.hints.load(Ordering::Relaxed)
+    }
+
+    /// Copies of rows or shards written again.
+    pub fn repaired(&self) -> u64 {
+        self.repaired.load(Ordering::Relaxed)
+    }
+
+    /// Tombstones collected.
+    pub fn collected(&self) -> u64 {
+        self.collected.load(Ordering::Relaxed)
+    }
+
+    /// Void and replaced rows taken away.
+    pub fn discarded(&self) -> u64 {
+        self.discarded.load(Ordering::Relaxed)
+    }
+
+    /// Recounts that came to their end.
+    pub fn heal_scans(&self) -> u64 {
+        self.heal_scans.load(Ordering::Relaxed)
+    }
+
+    /// Registers that recounts have seen.
+    pub fn scanned_keys(&self) -> u64 {
+        self.scanned_keys.load(Ordering::Relaxed)
+    }
+
+    /// Registers, of all slots, that the recount at hand came by, or the last one if none is under way.
+    pub fn scan_progress(&self) -> u64 {
+        self.scan_progress.load(Ordering::Relaxed)
+    }
+
+    /// Whether a recount is under way.
+    pub fn is_scanning(&self) -> bool {
+        self.is_scanning.load(Ordering::Relaxed)
+    }
+
+    /// How long it took for them.
+    pub fn scan_elapsed(&self) -> Duration {
+        Duration::from_millis(self.scan_elapsed_ms.load(Ordering::Relaxed))
+    }
+
+    /// Registers, of all slots, that the last recount came by which ended.
+    pub fn last_scan_keys(&self) -> u64 {
+        self.last_scan_keys.load(Ordering::Relaxed)
+    }
+
+    /// Scrubs that came to their end.
+    pub fn scrubs(&self) -> u64 {
+        self.scrubs.load(Ordering::Relaxed)
+    }
+
+    /// Registers that scrubs have read.
+    pub fn scrubbed_keys(&self) -> u64 {
+        self.scrubbed_keys.load(Ordering::Relaxed)
+    }
+
+    /// Versions with too few good shards, as the last walk that ended found. Nothing of them is
+    /// ever thrown away.
+    pub fn lost(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
+    }
+
+    /// Interrupted writes that the last finished scan could not decide without offline drives.
+    pub fn undecidable(&self) -> u64 {
+        self.undecidable.load(Ordering::Relaxed)
+    }
+
+    /// Registers that the last walk that ended could not make whole, the lost ones among them.
+    pub fn unhealed(&self) -> u64 {
+        self.unhealed.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last recount heard all drives and found nothing to repair, and nothing is
+    /// known to be amiss since.
+    pub fn is_heal_complete(&self) -> bool {
+        self.heal_complete.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn record_hint(&self) {
+        self.hints.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_heal_complete(&self, healed: bool) {
+        self.heal_complete.store(healed, Ordering::Relaxed);
+    }
+
+    /// What was done between two censuses of one walk.
+    pub(crate) fn record_repairs(&self, before: &ScanStats, after: &ScanStats) {
+        let add = |counter: &AtomicU64, before: u64, after: u64| {
+            counter.fetch_add(after.saturating_sub(before), Ordering::Relaxed);
+        };
+        add(&self.repaired, before.repaired, after.repaired);
+        add(&self.collected, before.collected, after.collected);
+        add(&self.discarded, before.discarded, after.discarded);
+    }
+
+    pub(crate) fn record_scan_step(&self, before: &ScanStats, after: &ScanStats) {
+        self.record_repairs(before, after);
+        let seen = after.keys.saturating_sub(before.keys);
+        self.scanned_keys.fetch_add(seen, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_scan_progress(&self, visited: u64, elapsed: Duration) {
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        self.scan_progress.store(visited, Ordering::Relaxed);
+        self.is_scanning.store(true, Ordering::Relaxed);
+        self.scan_elapsed_ms.store(elapsed_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_scrub_step(&self, before: &ScanStats, after: &ScanStats) {
+        self.record_repairs(before, after);
+        let seen = after.keys.saturating_sub(before.keys);
+        self.scrubbed_keys.fetch_add(seen, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_scan_end(&self, scan_stats: &ScanStats) {
+        self.last_scan_keys
+            .store(self.scan_progress(), Ordering::Relaxed);
+        self.is_scanning.store(false, Ordering::Relaxed);
+        self.heal_scans.fetch_add(1, Ordering::Relaxed);
+        self.set_damage_gauges(scan_stats);
+    }
+
+    pub(crate) fn record_scrub_end(&self, scan_stats: &ScanStats) {
+        self.scrubs.fetch_add(1, Ordering::Relaxed);
+        self.set_damage_gauges(scan_stats);
+    }
+
+    fn set_damage_gauges(&self, scan_stats: &ScanStats) {
+        self.undecidable
+            .store(scan_stats.undecidable, Ordering::Relaxed);
+        self.lost.store(scan_stats.lost, Ordering::Relaxed);
+        self.unhealed.store(scan_stats.unhealed, Ordering::Relaxed);
+    }
+}

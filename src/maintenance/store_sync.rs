@@ -1,0 +1,142 @@
+//! Tells the store what the ledger says of leases and of seats, as soon as it says it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, Lease, LeaseGrant, State};
+use futures_util::future::BoxFuture;
+use store::Store;
+use tokio::sync::watch;
+use tokio::time::{interval, timeout};
+use types::{Epoch, NodeId, Slot, StartId};
+
+use crate::migration::slot_owners;
+
+/// How often leases are looked at that drives may have refused.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the store may take to hear what the ledger knows.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What the store was told last.
+pub struct StoreSync {
+    local_node: NodeId,
+    start: StartId,
+    leases: Vec<Lease>,
+    generation: u16,
+}
+
+impl StoreSync {
+    /// For a process that the store knows nothing of yet.
+    pub fn new(local_node: NodeId, start: StartId) -> Self {
+        Self {
+            local_node,
+            start,
+            leases: Vec::new(),
+            generation: 0,
+        }
+    }
+
+    /// Tells what has changed. The leases come first: an admission raises the fence of whatever lease
+    /// the store takes for its own.
+    pub fn apply(&mut self, state: &State, store: &Store) {
+        // A lease is good for the homes that were told before it.
+        store.set_slot_pools(&slot_owners(&state.pools));
+        // A ledger that was begun anew knows of no lease, and so could not fence one.
+        if std::mem::replace(&mut self.generation, state.generation) < state.generation {
+            let generation_start = Epoch::new(state.generation, 0);
+            (0..Slot::COUNT)
+                .for_each(|slot| store.observe_remote_grant(Slot::new(slot), generation_start));
+        }
+        for (slot, lease) in (0..).zip(&state.leases) {
+            if self.leases.get(usize::from(slot)) == Some(lease) || lease.node == 0 {
+                continue;
+            }
+            match self.is_local(lease) {
+                true => store.grant(Slot::new(slot), lease.epoch()),
+                false => store.observe_remote_grant(Slot::new(slot), lease.epoch()),
+            }
+        }
+        self.leases.clone_from(&state.leases);
+        for (pool, set) in sets(state) {
+            store.admit_drive(pool, set, state.membership_epoch(pool, set));
+        }
+    }
+
+    /// Tells all that is to come. `told` says up to which entry the store knows.
+    pub fn run(
+        mut self,
+        cluster_state: Arc<ClusterState>,
+        store: Arc<Store>,
+        synced_index: watch::Sender<u64>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = cluster_state.watch_applied();
+            let mut ticks = interval(LEASE_CHECK_INTERVAL);
+            loop {
+                let applied = *changes.borrow_and_update();
+                self.apply(&cluster_state.view(), &store);
+                synced_index.send_replace(applied);
+                tokio::select! {
+                    changed = changes.changed() => if changed.is_err() { return },
+                    _ = ticks.tick() => self.renew_lost_leases(&cluster_state, &store).await,
+                }
+            }
+        })
+    }
+
+    /// Asks for new leases on the slots that drives refused this process, though the ledger says that
+    /// they are its own: a lease that was given up once is never used again.
+    async fn renew_lost_leases(&self, cluster_state: &ClusterState, store: &Store) {
+        let lost = |(slot, lease): &(u16, &Lease)| {
+            self.is_local(lease) && !store.holds_lease(Slot::new(*slot))
+        };
+        let lost = (0..).zip(&self.leases).filter(lost);
+        let slots: Vec<u16> = lost.map(|(slot, _)| slot).collect();
+        if slots.is_empty() {
+            return;
+        }
+        let count = slots.len();
+        let grant = LeaseGrant {
+            node: self.local_node.as_u64(),
+            incarnation: self.start.as_u64(),
+            slots,
+        };
+        let grants = vec![grant];
+        match cluster_state.propose(Command::GrantLeases { grants }).await {
+            Ok(_) => tracing::info!(count, "leases were renewed that drives had refused"),
+            Err(error) => tracing::warn!(%error, "leases are not renewed yet"),
+        }
+    }
+
+    fn is_local(&self, lease: &Lease) -> bool {
+        (lease.node, lease.incarnation) == (self.local_node.as_u64(), self.start.as_u64())
+    }
+}
+
+/// Waits, but not for long, until a [`Follower`] has `told` the store all that the ledger has committed.
+/// Says whether it has.
+pub fn catch_up(
+    cluster_state: Arc<ClusterState>,
+    mut synced_index: watch::Receiver<u64>,
+) -> BoxFuture<'static, bool> {
+    Box::pin(async move {
+        let caught_up = async {
+            cluster_state.barrier().await.ok()?;
+            let applied = *cluster_state.watch_applied().borrow();
+            synced_index
+                .wait_for(|synced_index| *synced_index >= applied)
+                .await
+                .ok()
+                .map(drop)
+        };
+        timeout(CATCH_UP_TIMEOUT, caught_up).await == Ok(Some(()))
+    })
+}
+
+/// The sets that have drives, each with its pool.
+fn sets(state: &State) -> Vec<(u16, u16)> {
+    let sets = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
+    let mut sets: Vec<(u16, u16)> = sets.collect();
+    sets.dedup();
+    sets
+}

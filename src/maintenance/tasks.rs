@@ -1,0 +1,520 @@
+//! The tasks of upkeep.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use store::{ScanStats, Store, VerifiedDrive};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::config::{MaintenanceConfigWatch, throttle};
+use crate::environment::{ClusterEnvironment, DefaultEnvironment};
+use crate::stats::MaintenanceStats;
+use crate::{expiry, heal_scan, scrub};
+
+/// Upkeep of a store. It ends with [`Upkeep::stop`], or when this is dropped: at any instant,
+/// since all it does are commits that go on by themselves.
+#[derive(Debug)]
+pub struct Maintenance {
+    stats: Arc<MaintenanceStats>,
+    up_to_date_drives: watch::Receiver<Vec<VerifiedDrive>>,
+    tasks: JoinSet<()>,
+}
+
+impl Maintenance {
+    /// Begins: a recount at once, hints as they come, the scrub when it is due,
+    /// and old uploads every few hours. Must be called
+    /// within a tokio runtime, once the store has its leases.
+    pub fn start(store: Arc<Store>, config_rx: impl Into<MaintenanceConfigWatch>) -> Self {
+        Self::start_with_environment(store, config_rx.into(), Arc::new(DefaultEnvironment))
+    }
+
+    /// The same, with regard to what goes on around the store.
+    pub fn start_with_environment(
+        store: Arc<Store>,
+        config_rx: MaintenanceConfigWatch,
+        environment: Arc<dyn ClusterEnvironment>,
+    ) -> Self {
+        let stats = Arc::new(MaintenanceStats::default());
+        let (up_to_date_tx, up_to_date_drives) = watch::channel(Vec::new());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(heal_hints(
+            Arc::clone(&store),
+            config_rx.clone(),
+            Arc::clone(&stats),
+        ));
+        let scanning = heal_scan::run(
+            Arc::clone(&store),
+            config_rx.clone(),
+            Arc::clone(&stats),
+            Arc::clone(&environment),
+            up_to_date_tx,
+        );
+        tasks.spawn(scanning);
+        tasks.spawn(expiry::run(
+            Arc::clone(&store),
+            config_rx.clone(),
+            environment,
+        ));
+        tasks.spawn(scrub::run(store, config_rx, Arc::clone(&stats)));
+        Self {
+            stats,
+            up_to_date_drives,
+            tasks,
+        }
+    }
+
+    /// What it did so far.
+    pub fn stats(&self) -> &Arc<MaintenanceStats> {
+        &self.stats
+    }
+
+    /// The drives on which the last recount found all that a read quorum knows. Changes after
+    /// each recount; closed at the end.
+    pub fn up_to_date_drives(&self) -> watch::Receiver<Vec<VerifiedDrive>> {
+        self.up_to_date_drives.clone()
+    }
+
+    /// Ends it, and waits until nothing of it runs any more.
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.tasks.shutdown().await;
+        })
+    }
+}
+
+/// Heals what reads and writes note.
+async fn heal_hints(
+    store: Arc<Store>,
+    config_rx: MaintenanceConfigWatch,
+    stats: Arc<MaintenanceStats>,
+) {
+    loop {
+        store.wait_for_heal_work().await;
+        let started = Instant::now();
+        match store.heal_next().await {
+            Some(Ok(healed)) => {
+                stats.record_hint();
+                let delta = ScanStats {
+                    repaired: healed.repaired,
+                    collected: healed.collected,
+                    discarded: healed.discarded,
+                    ..ScanStats::default()
+                };
+                stats.record_repairs(&ScanStats::default(), &delta);
+            }
+            Some(Err(error)) => tracing::warn!(%error, "a key that was noted could not be healed"),
+            None => {}
+        }
+        throttle(started, config_rx.current().heal_duty_percent).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey};
+    use futures_util::StreamExt;
+    use store::{
+        HealDepth, NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Versioning,
+    };
+    use types::{
+        BucketId, DeploymentId, DriveId, Epoch, Geometry, ObjectKey, Slot, StorageClass, Timestamp,
+    };
+
+    use super::*;
+    use crate::{HealJob, MaintenanceConfig, count_bucket_usage};
+
+    #[derive(Default)]
+    struct FakeEnvironment {
+        clock_in_sync: AtomicBool,
+    }
+
+    impl ClusterEnvironment for FakeEnvironment {
+        fn is_clock_in_sync(&self, _: Timestamp) -> bool {
+            self.clock_in_sync.load(Ordering::Relaxed)
+        }
+
+        fn has_active_clients(&self) -> bool {
+            true
+        }
+    }
+
+    fn memory_drives() -> Vec<MemoryDrive> {
+        let drive = |drive_index: u8| {
+            let identity = Identity {
+                deployment: DeploymentId::from_bytes([1; 16]),
+                drive: DriveId::from_bytes([drive_index; 16]),
+                pool: 0,
+                set: 0,
+                drive_index,
+            };
+            MemoryDrive::new(identity, u64::from(drive_index))
+        };
+        (0..4).map(drive).collect()
+    }
+
+    fn store(members: &[MemoryDrive], epoch: u64) -> Arc<Store> {
+        let drives = members.iter().cloned();
+        let geometry = Geometry::new(2, 2).unwrap();
+        let config = SetConfig {
+            deployment: DeploymentId::from_bytes([1; 16]),
+            pool: 0,
+            drives: drives
+                .map(|drive| Arc::new(drive) as Arc<dyn Drive>)
+                .collect(),
+            nodes: Vec::new(),
+            standard: geometry,
+            reduced: geometry,
+            membership: Epoch::default(),
+        };
+        let store = Store::new(config.deployment, vec![config], Arc::new(NoPeers));
+        for slot in 0..Slot::COUNT {
+            store.grant(Slot::new(slot), Epoch::new(0, epoch));
+        }
+        Arc::new(store)
+    }
+
+    async fn put(store: &Store, name: &str, size: usize) {
+        let key = ObjectKey::parse(name).unwrap();
+        let put = PutParams {
+            versioning: Versioning::Off,
+            preconditions: Preconditions::Unconditional,
+            size: size as u64,
+            class: StorageClass::Standard,
+            now: Timestamp::from_millis(0),
+        };
+        let mut body = Bytes::from(vec![7; size]);
+        let done = store.put(BucketId::from_u64(1), &key, &put, &mut body);
+        done.await.unwrap();
+    }
+
+    async fn corrupt_shard(store: &Store, drive: &MemoryDrive, name: &str) {
+        let key = ObjectKey::parse(name).unwrap();
+        let found = store.find(BucketId::from_u64(1), &key, None).await.unwrap();
+        let (header, record_key) = (found.header, RecordKey::object(BucketId::from_u64(1), &key));
+        let flipped = drive.corrupt_inline(&record_key, header.created_seq, header.seq, 40);
+        assert!(flipped || drive.corrupt_shard(header.data_id, 40));
+    }
+
+    async fn is_healthy(store: &Store) -> bool {
+        let mut scan = store.heal_scan(HealDepth::Shards, None);
+        while scan.step().await {}
+        scan.stats().is_healed()
+    }
+
+    fn test_config() -> MaintenanceConfig {
+        MaintenanceConfig {
+            scrub_interval: Duration::from_secs(3600),
+            ..MaintenanceConfig::default()
+        }
+    }
+
+    async fn sleep_secs(seconds: u64) {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heals_returning_drive_then_reports_complete() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        drives[2].inject_fault(Fault::Offline);
+        for number in 0..50 {
+            put(&store, &format!("{number}"), 1 + number * 7_000).await;
+        }
+        sleep_secs(60).await;
+        assert!(
+            !maintenance.stats().is_heal_complete(),
+            "away is not healed"
+        );
+        assert_eq!(maintenance.stats().repaired(), 0);
+        drives[2].clear_fault(Fault::Offline);
+        sleep_secs(60).await;
+        assert!(maintenance.stats().is_heal_complete());
+        assert_eq!(maintenance.stats().repaired(), 50);
+        assert!(maintenance.stats().heal_scans() >= 2, "counted again");
+        maintenance.stop().await;
+        assert!(is_healthy(&store).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scrub_and_reads_both_trigger_repair() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        for (name, size) in [("inline", 5_000), ("file", 500_000), ("read", 600_000)] {
+            put(&store, name, size).await;
+        }
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(10).await;
+        assert!(maintenance.stats().is_heal_complete());
+        corrupt_shard(&store, &drives[0], "inline").await;
+        corrupt_shard(&store, &drives[1], "file").await;
+        sleep_secs(60).await;
+        assert_eq!(
+            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (0, 0)
+        );
+        // The wall clock stands still in this test: the next scrub is an hour of waiting away.
+        sleep_secs(3_700).await;
+        assert_eq!(
+            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (2, 1)
+        );
+        assert_eq!(maintenance.stats().scrubbed_keys(), 3);
+        for drive in &drives[..2] {
+            corrupt_shard(&store, drive, "read").await;
+        }
+        let key = ObjectKey::parse("read").unwrap();
+        let found = store.find(BucketId::from_u64(1), &key, None).await.unwrap();
+        let range = types::ByteRange::full(found.header.size);
+        let mut bytes = Box::pin(found.stream(range));
+        while bytes.next().await.is_some() {}
+        sleep_secs(1).await;
+        // The second may be noted while the first is being seen to.
+        assert!((1..=2).contains(&maintenance.stats().hints()));
+        assert_eq!(maintenance.stats().repaired(), 4);
+        maintenance.stop().await;
+        assert!(is_healthy(&store).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scrub_waits_for_offline_drive_until_timeout() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        put(&store, "k", 500_000).await;
+        corrupt_shard(&store, &drives[0], "k").await;
+        drives[0].inject_fault(Fault::Offline);
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(4_000).await;
+        drives[0].clear_fault(Fault::Offline);
+        sleep_secs(10).await;
+        assert_eq!(
+            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (1, 1)
+        );
+        drives[0].inject_fault(Fault::Offline);
+        sleep_secs(7_300).await;
+        assert_eq!(maintenance.stats().scrubs(), 2);
+    }
+
+    /// Fails if a recount, which reads no shard by itself, overrules the scrub.
+    #[tokio::test(start_paused = true)]
+    async fn lost_version_is_counted_and_prevents_heal_complete() {
+        for size in [900, 500_000] {
+            let drives = memory_drives();
+            let store = store(&drives, 1);
+            put(&store, "k", size).await;
+            let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+            let stats = maintenance.stats();
+            sleep_secs(10).await;
+            for drive in &drives[..3] {
+                corrupt_shard(&store, drive, "k").await;
+            }
+            sleep_secs(3_600).await;
+            let scans = stats.heal_scans();
+            store.grant(Slot::new(0), Epoch::new(0, 2));
+            sleep_secs(700).await;
+            assert!(stats.scrubs() == 1 && stats.heal_scans() > scans);
+            assert_eq!((stats.lost(), stats.unhealed()), (1, 1), "{size}");
+            assert!(!stats.is_heal_complete() && store.counters().unrecoverable() > 0);
+            put(&store, "k", size).await;
+            sleep_secs(700).await;
+            assert_eq!(
+                (stats.lost(), stats.is_heal_complete()),
+                (0, true),
+                "it is replaced"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_repair_after_drive_was_full() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        put(&store, "k", 500_000).await;
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(10).await;
+        corrupt_shard(&store, &drives[0], "k").await;
+        drives[0].inject_fault(Fault::Full);
+        assert!(!is_healthy(&store).await);
+        sleep_secs(60).await;
+        assert!(!maintenance.stats().is_heal_complete());
+        drives[0].clear_fault(Fault::Full);
+        sleep_secs(120).await;
+        assert_eq!(maintenance.stats().repaired(), 1);
+        assert!(maintenance.stats().is_heal_complete());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn usage_count_and_heal_job_reach_last_key() {
+        let drives = memory_drives();
+        let (store, bucket) = (store(&drives, 1), BucketId::from_u64(1));
+        for number in 0..=1_000 {
+            put(&store, &format!("{number:04}"), 900).await;
+        }
+        let usage = count_bucket_usage(&store, bucket, test_config())
+            .await
+            .unwrap();
+        assert_eq!(
+            (usage.objects, usage.versions, usage.delete_markers),
+            (1_001, 0, 0)
+        );
+        assert_eq!(usage.bytes, 900_900);
+        corrupt_shard(&store, &drives[0], "1000").await;
+        let mut job = HealJob::new(&store, bucket, "1", HealDepth::Shards);
+        let results = job.heal_batch().await.unwrap().unwrap();
+        let seen = results.into_iter().map(|(key, _, healed)| {
+            let healed = healed.unwrap();
+            let drives = (healed.stale_before.len(), healed.stale.len());
+            (key.as_str().to_owned(), drives)
+        });
+        let seen: Vec<_> = seen.collect();
+        assert_eq!(seen, [("1000".to_owned(), (1, 0))]);
+        assert!(job.heal_batch().await.unwrap().is_none());
+    }
+
+    /// Fails if a drive that begins to join later on waits for the next start.
+    #[tokio::test(start_paused = true)]
+    async fn rebuilding_drive_triggers_heal_scan() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        put(&store, "k", 900).await;
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(10).await;
+        let before = maintenance.stats().heal_scans();
+        sleep_secs(10).await;
+        assert_eq!(maintenance.stats().heal_scans(), before, "nothing is amiss");
+        drives[1].wipe();
+        drives[1].inject_fault(Fault::Rebuilding);
+        sleep_secs(10).await;
+        assert!(maintenance.stats().heal_scans() > before);
+        let pos = VerifiedDrive {
+            set: 0,
+            drive_index: 1,
+            membership: Epoch::default(),
+        };
+        assert!(maintenance.up_to_date_drives().borrow().contains(&pos));
+        assert!(is_healthy(&store).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heal_is_not_complete_during_scan() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(10).await;
+        assert!(maintenance.stats().is_heal_complete());
+        drives[1].inject_fault(Fault::Stall);
+        for slot in 0..Slot::COUNT {
+            store.grant(Slot::new(slot), Epoch::new(0, 2));
+        }
+        sleep_secs(2).await;
+        assert!(
+            !maintenance.stats().is_heal_complete(),
+            "one drive was not heard yet"
+        );
+        drives[1].clear_fault(Fault::Stall);
+        sleep_secs(10).await;
+        assert!(maintenance.stats().is_heal_complete());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn aborts_expired_uploads() {
+        let store = store(&memory_drives(), 1);
+        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let new = |now| store::NewUpload {
+            metadata: ObjectMetadata::default(),
+            class: StorageClass::Standard,
+            now: Timestamp::from_millis(now),
+        };
+        let old = store.create_upload(bucket, &key, &new(0)).await.unwrap();
+        let recent = store.create_upload(bucket, &key, &new(u64::MAX)).await;
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(1).await;
+        assert!(store.find_upload(bucket, &key, old).await.is_err());
+        assert!(
+            store
+                .find_upload(bucket, &key, recent.unwrap())
+                .await
+                .is_ok()
+        );
+        let later = store.create_upload(bucket, &key, &new(1)).await.unwrap();
+        sleep_secs(7 * 3600).await;
+        assert!(store.find_upload(bucket, &key, later).await.is_err());
+        maintenance.stop().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn part_scan_stops_at_budget_and_resumes() {
+        let store = store(&memory_drives(), 1);
+        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let new = store::NewUpload {
+            metadata: ObjectMetadata::default(),
+            class: StorageClass::Standard,
+            now: Timestamp::from_millis(1),
+        };
+        for _ in 0..130 {
+            store.create_upload(bucket, &key, &new).await.unwrap();
+        }
+        let mut scan = crate::PartScan::new(bucket);
+        for expected in [None, Some(0)] {
+            let total = scan.advance(&store, test_config(), Duration::ZERO).await;
+            assert_eq!(total, Ok(expected));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stop_releases_store() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        sleep_secs(1).await;
+        maintenance.stop().await;
+        assert_eq!(Arc::strong_count(&store), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn does_not_expire_uploads_while_clock_is_skewed() {
+        let store = store(&memory_drives(), 1);
+        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let new = store::NewUpload {
+            metadata: ObjectMetadata::default(),
+            class: StorageClass::Standard,
+            now: Timestamp::from_millis(0),
+        };
+        let upload = store.create_upload(bucket, &key, &new).await.unwrap();
+        let environment = Arc::new(FakeEnvironment::default());
+        let _maintenance = Maintenance::start_with_environment(
+            Arc::clone(&store),
+            test_config().into(),
+            environment.clone(),
+        );
+        sleep_secs(10).await;
+        assert!(store.find_upload(bucket, &key, upload).await.is_ok());
+        environment.clock_in_sync.store(true, Ordering::Relaxed);
+        sleep_secs(10).await;
+        assert!(store.find_upload(bucket, &key, upload).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scan_progress_covers_all_slots_of_latest_scan() {
+        let store = store(&memory_drives(), 1);
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
+        for number in 0..20 {
+            put(&store, &format!("{number}"), 900).await;
+        }
+        sleep_secs(60).await;
+        for slot in 1..Slot::COUNT {
+            store.observe_remote_grant(Slot::new(slot), Epoch::new(0, 2));
+        }
+        store.grant(Slot::new(0), Epoch::new(0, 2));
+        sleep_secs(10).await;
+        assert_eq!(maintenance.stats().last_scan_keys(), 20);
+        assert!(maintenance.stats().scan_elapsed() < Duration::from_secs(10));
+    }
+}

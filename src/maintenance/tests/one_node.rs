@@ -1,0 +1,230 @@
+//! What needs store and ledger together, on one node with drives in memory.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_state::{ClusterSecret, ClusterState, ClusterStateConfig, Command};
+use drive::{Drive, Fault, MemoryDrive};
+use maintenance::{
+    ClusterBucketState, DeleteBucketError, Maintenance, MaintenanceConfig, StoreSync,
+    delete_bucket, renew_leases,
+};
+use store::{
+    BucketStateSource, DeleteParams, ForwardError, ForwardFuture, ForwardTransport, NewUpload,
+    NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Store, Versioning,
+};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use types::{
+    BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, Slot, StartId, StorageClass,
+    Timestamp,
+};
+
+/// A process that is alone, and whose store never catches up with the ledger.
+struct Lagging;
+
+impl ForwardTransport for Lagging {
+    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+        NoPeers.send(slot, request)
+    }
+
+    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+        NoPeers.broadcast(request)
+    }
+
+    fn is_standalone(&self) -> bool {
+        true
+    }
+
+    fn catch_up(&self) -> ForwardFuture<bool> {
+        Box::pin(ready(false))
+    }
+}
+
+fn as_dyn_drives(drives: &[MemoryDrive]) -> Vec<Arc<dyn Drive>> {
+    let to_dyn = |drive: &MemoryDrive| Arc::new(drive.clone()) as Arc<dyn Drive>;
+    drives.iter().map(to_dyn).collect()
+}
+
+/// A ledger, and a store that holds all slots by it.
+async fn start_node(
+    drives: &[MemoryDrive],
+    leaseholders: Arc<dyn ForwardTransport>,
+) -> (Arc<ClusterState>, Arc<Store>) {
+    let deployment = DeploymentId::from_bytes([7; 16]);
+    let geometry = Geometry::new(2, 2).unwrap();
+    let set = SetConfig {
+        deployment,
+        pool: 0,
+        drives: as_dyn_drives(drives),
+        nodes: Vec::new(),
+        standard: geometry,
+        reduced: geometry,
+        membership: Epoch::default(),
+    };
+    let store = Arc::new(Store::new(deployment, vec![set], leaseholders));
+    let config = ClusterStateConfig::single_node(
+        as_dyn_drives(drives),
+        ClusterSecret::generate().unwrap(),
+        1,
+    );
+    let cluster_state = ClusterState::open(config).await.unwrap();
+    cluster_state
+        .wait_ready(Duration::from_secs(10))
+        .await
+        .unwrap();
+    let grant = Command::GrantAllSlots {
+        node: 1,
+        incarnation: 1,
+    };
+    cluster_state.propose(grant).await.unwrap();
+    let mut store_sync = StoreSync::new(NodeId::new(1), StartId::new(1));
+    store_sync.apply(&cluster_state.view(), &store);
+    let synced_index = watch::Sender::new(0);
+    tokio::spawn(store_sync.run(Arc::clone(&cluster_state), Arc::clone(&store), synced_index));
+    (cluster_state, store)
+}
+
+/// Fails if uploads are given up while the bucket can still be opened again.
+#[tokio::test(start_paused = true)]
+async fn bucket_is_deleted_before_its_uploads_are_aborted() {
+    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
+    let create = Command::CreateBucket {
+        name: "abc".into(),
+        created_ms: 1,
+    };
+    cluster_state.propose(create).await.unwrap();
+    let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
+    let (key, now) = (ObjectKey::parse("k").unwrap(), Timestamp::from_millis(1));
+    let new = NewUpload {
+        metadata: ObjectMetadata::default(),
+        class: StorageClass::Standard,
+        now,
+    };
+    let upload = store.create_upload(bucket, &key, &new).await.unwrap();
+
+    drives
+        .iter()
+        .for_each(|drive| drive.inject_fault(Fault::LateCommits));
+    let meanwhile = async {
+        sleep(Duration::from_secs(2)).await;
+        assert!(!cluster_state.view().buckets.contains_key("abc"));
+        drives
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::LateCommits));
+    };
+    let delete = delete_bucket(&cluster_state, &store, "abc", bucket, now);
+    let (deleted, ()) = tokio::join!(delete, meanwhile);
+    deleted.unwrap();
+    let result = store.find_upload(bucket, &key, upload).await;
+    assert_eq!(result, Err(store::Error::NoSuchUpload));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_with_stale_state_cannot_delete_bucket() {
+    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let (cluster_state, store) = start_node(&drives, Arc::new(Lagging)).await;
+    let create = Command::CreateBucket {
+        name: "abc".into(),
+        created_ms: 1,
+    };
+    cluster_state.propose(create).await.unwrap();
+    let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
+    let now = Timestamp::from_millis(1);
+    let deleted = delete_bucket(&cluster_state, &store, "abc", bucket, now).await;
+    let expected = store::Error::Unavailable(store::Cause::StaleClusterState);
+    assert!(
+        matches!(&deleted, Err(DeleteBucketError::Store(error)) if *error == expected),
+        "{deleted:?}"
+    );
+    assert!(!cluster_state.view().buckets.get("abc").unwrap().deleting);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_bucket_accepts_writes_only_under_older_leases() {
+    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let (cluster_state, _store) = start_node(&drives, Arc::new(NoPeers)).await;
+    let name = || "abc".to_owned();
+    let create = Command::CreateBucket {
+        name: name(),
+        created_ms: 1,
+    };
+    let older = cluster_state.propose(create).await.unwrap();
+    let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
+    let id = bucket.as_u64();
+    let closed = cluster_state.propose(Command::BeginDeleteBucket { name: name(), id });
+    let since = Some(closed.await.unwrap().as_u64());
+    let newer = cluster_state
+        .propose(Command::GrantAllSlots {
+            node: 1,
+            incarnation: 2,
+        })
+        .await
+        .unwrap();
+    let buckets = ClusterBucketState::new(&cluster_state);
+    let open = || [older, newer].map(|lease| buckets.versioning(bucket, lease).is_some());
+    assert_eq!(open(), [true, false]);
+    let end = Command::EndDeleteBucket {
+        name: name(),
+        id,
+        empty: true,
+        since,
+    };
+    cluster_state.propose(end).await.unwrap();
+    assert_eq!(open(), [false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_are_collected_without_a_restart() {
+    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
+    let tasks = Maintenance::start(Arc::clone(&store), MaintenanceConfig::default());
+    let stats = tasks.stats();
+    tokio::spawn(renew_leases(
+        cluster_state,
+        Arc::clone(&store),
+        Arc::clone(stats),
+    ));
+    let (bucket, now) = (BucketId::from_u64(1), Timestamp::from_millis(1));
+    let put = PutParams {
+        versioning: Versioning::Off,
+        preconditions: Preconditions::Unconditional,
+        size: 0,
+        class: StorageClass::Standard,
+        now,
+    };
+    let delete = DeleteParams {
+        versioning: Versioning::Off,
+        version: None,
+        preconditions: Preconditions::Unconditional,
+        now,
+    };
+    for number in 0..10_000 {
+        let (key, mut body) = (ObjectKey::parse(&number.to_string()).unwrap(), Bytes::new());
+        store.put(bucket, &key, &put, &mut body).await.unwrap();
+        store.delete(bucket, &key, &delete).await.unwrap();
+    }
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(
+        (stats.collected(), stats.is_heal_complete()),
+        (10_000, true)
+    );
+}
+
+/// Else an admission would raise its fence to that of whoever got the slot meanwhile.
+#[tokio::test(start_paused = true)]
+async fn forced_recovery_revokes_leases() {
+    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
+    assert!(store.holds_lease(Slot::new(7)));
+    let mut recovered = cluster_state::State::clone(&cluster_state.view());
+    recovered.generation = 1;
+    recovered.leases.clear();
+    StoreSync::new(NodeId::new(1), StartId::new(1)).apply(&recovered, &store);
+    assert!(!store.holds_lease(Slot::new(7)));
+}

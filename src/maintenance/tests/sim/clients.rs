@@ -1,0 +1,469 @@
+//! What clients do, and what they are told.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_state::ClusterState;
+use futures_util::StreamExt;
+use parking_lot::Mutex;
+use store::{
+    CompleteParams, DeleteParams, Error, EtagPattern, ListItem, ListRequest, NewUpload,
+    Preconditions, PutOutput, PutParams, PutPartParams, Store, Versioning, WriteError,
+};
+use tokio::time::{sleep, timeout};
+use types::{BucketId, ByteRange, Etag, ObjectKey, StorageClass, Timestamp, VersionId};
+
+use crate::linear::{ClientOp, Event, MAX_EVENTS, is_linearizable};
+use crate::net::{Net, Process};
+use crate::rng::Rng;
+use crate::versions::KnownVersions;
+use crate::world::World;
+
+/// How often a version is looked for whose bytes go between its being found and read.
+const READ_ATTEMPTS_MAX: usize = 4;
+/// One body in so many has files of its own.
+const LARGE_BODY_ONE_IN: u64 = 10;
+/// One write in so many is made in parts.
+const MULTIPART_ONE_IN: u64 = 7;
+/// Things on a page of a list.
+const PAGE_MAX: usize = 3;
+
+pub(crate) fn now() -> Timestamp {
+    Timestamp::from_millis(1_800_000_000_000)
+}
+
+pub(crate) fn key(number: usize) -> ObjectKey {
+    ObjectKey::parse(&format!("key{number}")).unwrap()
+}
+
+/// The bytes of a value.
+fn bytes_of(value: u64) -> Bytes {
+    let repeated = if value.is_multiple_of(LARGE_BODY_ONE_IN) {
+        17_000
+    } else {
+        4
+    };
+    value.to_le_bytes().repeat(repeated).into()
+}
+
+fn value_of(bytes: &[u8]) -> Result<u64, String> {
+    let first = bytes.first_chunk().ok_or("an object of no bytes")?;
+    let value = u64::from_le_bytes(*first);
+    match bytes_of(value) == bytes {
+        true => Ok(value),
+        false => Err(format!("{value} is not whole")),
+    }
+}
+
+/// What clients were told of all keys.
+pub(crate) struct History {
+    clock: AtomicU64,
+    values: AtomicU64,
+    keys: Vec<Mutex<Vec<Event>>>,
+    /// Of the secret of a user, which is judged as a key is.
+    pub(crate) user: Mutex<Vec<Event>>,
+    pub(crate) versions: Mutex<Vec<KnownVersions>>,
+    /// Which value has a tag.
+    values_by_etag: Mutex<HashMap<Etag, u64>>,
+}
+
+impl History {
+    pub(crate) fn new(keys: usize) -> Self {
+        Self {
+            clock: AtomicU64::new(1),
+            values: AtomicU64::new(1),
+            keys: (0..keys).map(|_| Mutex::default()).collect(),
+            user: Mutex::default(),
+            versions: Mutex::new(vec![KnownVersions::default(); keys]),
+            values_by_etag: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn tick(&self) -> u64 {
+        self.clock.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// A value that was never written, and its bytes.
+    pub(crate) fn new_value(&self) -> (u64, Bytes) {
+        let value = self.values.fetch_add(1, Ordering::Relaxed);
+        let bytes = bytes_of(value);
+        let etag = Etag::Md5(store::md5_of(&bytes));
+        self.values_by_etag.lock().insert(etag, value);
+        (value, bytes)
+    }
+
+    fn etag_condition(&self, value: u64) -> EtagPattern {
+        let etag = Etag::Md5(store::md5_of(&bytes_of(value)));
+        EtagPattern::OneOf(vec![etag.to_string()])
+    }
+
+    fn record(&self, key: usize, event: Event) {
+        self.keys[key].lock().push(event);
+    }
+
+    fn is_full(&self, key: usize) -> bool {
+        // What follows the contest is judged, too.
+        self.keys[key].lock().len() >= MAX_EVENTS - 40
+    }
+
+    /// Whether some order explains what was told of each key.
+    pub(crate) fn check_linearizable(&self) -> Result<(), String> {
+        for (key, events) in self.keys.iter().chain([&self.user]).enumerate() {
+            let events = events.lock();
+            if !is_linearizable(&events) {
+                let lines = events.iter().map(|event| format!("\n    {event:?}"));
+                return Err(format!(
+                    "no order explains what was told of key {key}:{}",
+                    lines.collect::<String>()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A client, and the node that it talks to.
+pub(crate) struct Client {
+    pub(crate) world: Arc<World>,
+    pub(crate) history: Arc<History>,
+    pub(crate) cluster_state: Arc<ClusterState>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) bucket: BucketId,
+    process: Process,
+    /// How long it waits for an answer.
+    request_timeout: Duration,
+}
+
+fn into_store_error(error: WriteError<Infallible>) -> Error {
+    match error {
+        WriteError::Store(error) => error,
+        WriteError::Body(never) => match never {},
+    }
+}
+
+impl Client {
+    /// A client of a node, if that has a process.
+    pub(crate) fn connect(
+        world: &Arc<World>,
+        history: &Arc<History>,
+        node: usize,
+        request_timeout: Duration,
+    ) -> Option<Self> {
+        let services = world.services(node)?;
+        Some(Self {
+            world: Arc::clone(world),
+            history: Arc::clone(history),
+            cluster_state: Arc::clone(&services.cluster_state),
+            store: Arc::clone(&services.store),
+            bucket: world.bucket(),
+            process: services.process,
+            request_timeout,
+        })
+    }
+
+    /// What it is told: nothing, if it gives up or its node dies.
+    pub(crate) async fn call<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let net: &Net = &self.world.net;
+        tokio::select! {
+            biased;
+            () = net.wait_killed(self.process) => None,
+            result = timeout(self.request_timeout, request) => result.ok(),
+        }
+    }
+
+    fn record(&self, key: usize, op: ClientOp, started: u64, ended: Option<u64>) {
+        let end_tick = ended.unwrap_or(0);
+        tracing::debug!(at = ?self.world.net.elapsed(), node = self.process.node, started, end_tick, "key{key}: {op:?}");
+        self.world
+            .net
+            .trace_event(&[2, key as u64, started, end_tick]);
+        self.history.record(key, Event { op, started, ended });
+    }
+
+    pub(crate) async fn put(
+        &self,
+        key: usize,
+        precondition: Preconditions,
+        bytes: Bytes,
+    ) -> Result<PutOutput, Error> {
+        let mut body = self.new_encryption(key).body(0, bytes);
+        let put = PutParams {
+            versioning: self.world.plan.versioning,
+            preconditions: precondition,
+            size: body.bytes.len() as u64,
+            class: StorageClass::Standard,
+            now: now(),
+        };
+        let name = self::key(key);
+        let request = self.store.put(self.bucket, &name, &put, &mut body);
+        request.await.map_err(into_store_error)
+    }
+
+    /// The same in two parts.
+    pub(crate) async fn upload(
+        &self,
+        key: usize,
+        precondition: Preconditions,
+        mut bytes: Bytes,
+    ) -> Result<PutOutput, Error> {
+        let (name, class, now) = (self::key(key), StorageClass::Standard, now());
+        let etag = Etag::Md5(store::md5_of(&bytes));
+        let encryption = self.new_encryption(key);
+        let new = NewUpload {
+            metadata: encryption.metadata.clone(),
+            class,
+            now,
+        };
+        let upload = self.store.create_upload(self.bucket, &name, &new).await?;
+        let mut parts = Vec::new();
+        for (number, part) in [(1, bytes.split_to(9)), (2, bytes)] {
+            let mut part = encryption.body(number, part);
+            let put = PutPartParams {
+                number,
+                size: part.bytes.len() as u64,
+                class,
+                now,
+            };
+            let request = self
+                .store
+                .put_part(self.bucket, &name, upload, &put, &mut part);
+            parts.push(request.await.map_err(into_store_error)?);
+        }
+        let complete = CompleteParams {
+            versioning: self.world.plan.versioning,
+            preconditions: precondition,
+            parts,
+            etag,
+            checksum: None,
+            now,
+        };
+        let request = self
+            .store
+            .complete_upload(self.bucket, &name, upload, &complete);
+        request.await
+    }
+
+    /// Writes, on one condition or none. `seen` is what was there when this client looked last.
+    pub(crate) async fn write(&self, key: usize, mode: usize, seen: Option<u64>) {
+        let started = self.history.tick();
+        let (value, bytes) = self.history.new_value();
+        let (op, precondition) = match (mode, seen) {
+            (0 | 1, Some(old)) => (
+                ClientOp::Swap(old, value),
+                Preconditions::IfMatch(self.history.etag_condition(old)),
+            ),
+            (1..=4, _) => (
+                ClientOp::PutIfAbsent(value),
+                Preconditions::IfNoneMatch(EtagPattern::Any),
+            ),
+            _ => (ClientOp::Put(value), Preconditions::Unconditional),
+        };
+        let result = match value.is_multiple_of(MULTIPART_ONE_IN) {
+            true => self.call(self.upload(key, precondition, bytes)).await,
+            false => self.call(self.put(key, precondition, bytes)).await,
+        };
+        let op = match (&result, op) {
+            (Some(Err(Error::PreconditionFailed)), ClientOp::PutIfAbsent(_)) => {
+                ClientOp::PutIfAbsentFailed
+            }
+            (Some(Err(Error::PreconditionFailed)), ClientOp::Swap(old, _)) => {
+                ClientOp::SwapFailed(old)
+            }
+            (Some(Err(Error::NoSuchKey)), ClientOp::Swap(..)) => ClientOp::Get(None),
+            (Some(Ok(written)), op) => {
+                self.history.versions.lock()[key].record_write(written.version);
+                op
+            }
+            (_, op) => return self.record(key, op, started, None),
+        };
+        self.record(key, op, started, Some(self.history.tick()));
+    }
+
+    /// Deletes a key or a version. `false` if nobody says that it is done.
+    pub(crate) async fn remove(&self, key: usize, version: Option<VersionId>) -> bool {
+        let delete = DeleteParams {
+            versioning: self.world.plan.versioning,
+            version,
+            preconditions: Preconditions::Unconditional,
+            now: now(),
+        };
+        let name = self::key(key);
+        let result = self
+            .call(self.store.delete(self.bucket, &name, &delete))
+            .await;
+        matches!(result, Some(Ok(_)))
+    }
+
+    async fn delete(&self, key: usize) {
+        let started = self.history.tick();
+        let ended = self.remove(key, None).await.then(|| self.history.tick());
+        self.record(key, ClientOp::Delete, started, ended);
+    }
+
+    /// Reads. `None` if nobody would say.
+    pub(crate) async fn read(&self, key: usize) -> Result<Option<Option<u64>>, String> {
+        let started = self.history.tick();
+        let seen = match self.call(self.read_body(key, None)).await {
+            Some(Ok(bytes)) => {
+                Some(value_of(&bytes).map_err(|error| format!("key {key}: {error}"))?)
+            }
+            Some(Err(Error::NoSuchKey | Error::DeleteMarker { .. })) => None,
+            Some(Err(Error::Damaged)) => {
+                return Err(format!("a read of key {key} finds too few shards"));
+            }
+            _ => return Ok(None),
+        };
+        self.record(key, ClientOp::Get(seen), started, Some(self.history.tick()));
+        Ok(Some(seen))
+    }
+
+    /// Reads as the door does: a version that was replaced after it was found has lost its bytes and not
+    /// damaged them.
+    pub(crate) async fn read_body(
+        &self,
+        key: usize,
+        version: Option<VersionId>,
+    ) -> Result<Vec<u8>, Error> {
+        let (name, mut before) = (self::key(key), None);
+        for attempt in 1.. {
+            let found = match self.store.find(self.bucket, &name, version).await {
+                // Its row went, before it could be read.
+                Err(Error::Damaged) if attempt < READ_ATTEMPTS_MAX => continue,
+                found => found?,
+            };
+            let (seq, declared) = (found.header.seq, (found.header.size, found.header.etag));
+            let metadata = found.metadata.clone();
+            let mut bytes = Vec::new();
+            let mut chunks = std::pin::pin!(found.stream(ByteRange::full(u64::MAX)));
+            let read = async {
+                while let Some(chunk) = chunks.next().await {
+                    bytes.extend_from_slice(&chunk?);
+                }
+                Ok(())
+            };
+            match read.await {
+                Err(Error::Damaged) if before != Some(seq) && attempt < READ_ATTEMPTS_MAX => {
+                    before = Some(seq);
+                }
+                read => {
+                    read?;
+                    let bytes = self.decrypt(key, &metadata, bytes);
+                    let actual = (bytes.len() as u64, Etag::Md5(store::md5_of(&bytes)));
+                    assert_eq!(declared, actual, "what is said of key {key}, and its bytes");
+                    return Ok(bytes);
+                }
+            }
+        }
+        unreachable!("the last try returns");
+    }
+
+    /// Lists all keys, page by page. What a page says of a key is a read of it. `false` if nobody would say.
+    pub(crate) async fn list(&self) -> Result<bool, String> {
+        let mut after: Option<String> = None;
+        loop {
+            let started = self.history.tick();
+            let request = ListRequest {
+                bucket: self.bucket,
+                prefix: String::new(),
+                after: after.clone(),
+                delimiter: None,
+                max_entries: PAGE_MAX,
+            };
+            let Some(Ok(page)) = self.call_listing(self.store.list(&request)).await else {
+                return Ok(false);
+            };
+            let ended = self.history.tick();
+            tracing::debug!(started, "listed");
+            let last = page.entries.last().map(|entry| entry.name().to_owned());
+            for number in 0..self.history.keys.len() {
+                let name = key(number).as_str().to_owned();
+                let beyond = page.truncated && last.as_ref().is_none_or(|last| name > *last);
+                if beyond || after.as_ref().is_some_and(|after| name <= *after) {
+                    continue;
+                }
+                let mut listed = page.entries.iter().filter(|entry| entry.name() == name);
+                let seen = listed
+                    .next()
+                    .map(|entry| self.listed_value(entry))
+                    .transpose()?;
+                if listed.next().is_some() {
+                    return Err(format!("{name} is listed twice"));
+                }
+                if !self.history.is_full(number) {
+                    self.record(number, ClientOp::Get(seen), started, Some(ended));
+                }
+            }
+            if !page.truncated {
+                return Ok(true);
+            }
+            after = last;
+        }
+    }
+
+    /// Awaits a listing. One that presumed an undecidable record is not linearizable by design
+    /// (decision 0033), and counts as unanswered.
+    pub(crate) async fn call_listing<T>(
+        &self,
+        listing: impl Future<Output = Result<T, Error>>,
+    ) -> Option<Result<T, Error>> {
+        let before = self.store.counters().presumed_listings();
+        let page = self.call(listing).await;
+        page.filter(|_| self.store.counters().presumed_listings() == before)
+    }
+
+    fn listed_value(&self, entry: &ListItem) -> Result<u64, String> {
+        let ListItem::Key(name, header) = entry else {
+            return Err("a common prefix without a delimiter".to_owned());
+        };
+        let value = self
+            .history
+            .values_by_etag
+            .lock()
+            .get(&header.etag)
+            .copied();
+        value.ok_or_else(|| format!("{name} is listed with a tag that nothing has"))
+    }
+}
+
+/// One client's life: what it does, through whatever node, until it has done enough.
+pub(crate) async fn run_client(
+    world: Arc<World>,
+    history: Arc<History>,
+    mut rng: Rng,
+) -> Result<(), String> {
+    let (keys, nodes) = (world.plan.keys, world.plan.nodes);
+    let mut seen = vec![None; keys];
+    for _ in 0..world.plan.ops_per_client {
+        sleep(rng.millis(0, world.plan.think_max_ms)).await;
+        let request_timeout = rng.pick(&[200, 3_000, 60_000]);
+        let (node, key, choice) = (rng.below(nodes), rng.below(keys), rng.below(16));
+        let request_timeout = Duration::from_millis(request_timeout);
+        let Some(client) = Client::connect(&world, &history, node, request_timeout) else {
+            continue;
+        };
+        if history.is_full(key) {
+            continue;
+        }
+        match choice {
+            0..=6 => client.write(key, choice, seen[key]).await,
+            7..=8 => client.delete(key).await,
+            9..=10 => drop(client.list().await?),
+            11..=13 if world.plan.versioning == Versioning::Enabled => {
+                client.prune_old_version(key, &mut rng).await?
+            }
+            15 if world.plan.encrypted => {
+                client.call(client.rewrap(key)).await;
+            }
+            _ => {
+                if let Some(value) = client.read(key).await? {
+                    seen[key] = value;
+                }
+            }
+        }
+    }
+    Ok(())
+}

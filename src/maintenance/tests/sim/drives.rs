@@ -1,0 +1,600 @@
+//! Drives as the processes see them: their own at hand, those of other nodes through the network, with
+//! what the room `peer` keeps to. The status of such a drive is the one last heard; who takes its answer
+//! for a vote is refused by one that joins by then; what is settled is told until it was heard.
+
+use std::future::{Future, pending, ready};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, Identity,
+    MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader,
+    ShardStager, StagedShard, Status, VersionSelector, WatermarkUpdate,
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use types::{DataId, DriveId, RecordHeader, SequenceNumber};
+
+use crate::handles::{Handle, OpenStage};
+use crate::mutants::{self, Mutant};
+use crate::net::{CallError, CallFuture, Net, Process, Traffic};
+use crate::node_loss::WriteEvent;
+use crate::world::Plan;
+
+/// How long a drive may take to answer.
+pub(crate) const DRIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// So many looks without an answer, and the drives of a node are offline.
+const MISSED_POLLS_MAX: u32 = 2;
+
+/// A place for a drive in a node.
+pub(crate) struct DriveBay {
+    pub(crate) node: usize,
+    pub(crate) set: usize,
+    pub(crate) drive_index: usize,
+    drive: Mutex<MemoryDrive>,
+    /// A drive that is to take the place: an empty one, or the same one with less on it.
+    replacement: Mutex<Option<MemoryDrive>>,
+    /// The drive that has made room for it.
+    vacated: Mutex<Option<DriveId>>,
+}
+
+impl DriveBay {
+    pub(crate) fn new(
+        node: usize,
+        set: usize,
+        drive_index: usize,
+        drive: MemoryDrive,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            set,
+            drive_index,
+            drive: Mutex::new(drive),
+            replacement: Mutex::default(),
+            vacated: Mutex::default(),
+        })
+    }
+
+    /// What sits there now.
+    pub(crate) fn drive(&self) -> MemoryDrive {
+        self.drive.lock().clone()
+    }
+
+    /// The drive is gone for good, and another one is to take its place.
+    pub(crate) fn replace(&self, replacement: MemoryDrive) {
+        self.drive().inject_fault(Fault::Offline);
+        *self.replacement.lock() = Some(replacement);
+    }
+
+    /// A drive that lies loses its power, and is found out by what its peers remember: it comes back as one that joins.
+    pub(crate) fn roll_back(&self) {
+        if let Some(replacement) = self.drive().rolled_back() {
+            self.drive().clear_fault(Fault::IgnoreSync);
+            replacement.inject_fault(Fault::Rebuilding);
+            self.replace(replacement);
+        }
+    }
+
+    /// Ends a fault of a drive that sat here. One that was replaced may come to life again until its seat is vacated, one that was
+    /// exposed cannot: what it lost with its power is nowhere any more.
+    pub(crate) fn clear_fault(&self, drive: &MemoryDrive, fault: Fault) {
+        let is_rolled_back = |replacement: MemoryDrive| replacement.identity() == drive.identity();
+        let has_left =
+            *self.vacated.lock() == Some(drive.identity().drive) && self.replacement().is_some();
+        if fault != Fault::Offline || !(has_left || self.replacement().is_some_and(is_rolled_back))
+        {
+            drive.clear_fault(fault);
+        }
+    }
+
+    /// The guest is about to be admitted. A server does that for an empty seat alone. From then on it leaves the old
+    /// drive alone, and a start would have that admitted anew.
+    pub(crate) fn vacate(&self) {
+        let drive = self.drive();
+        drive.inject_fault(Fault::Offline);
+        *self.vacated.lock() = Some(drive.identity().drive);
+    }
+
+    pub(crate) fn replacement(&self) -> Option<MemoryDrive> {
+        self.replacement.lock().clone()
+    }
+
+    /// The guest takes its place.
+    pub(crate) fn install_replacement(&self) {
+        if let Some(replacement) = self.replacement.lock().take() {
+            // Whoever still waits for the old one hears that it is gone.
+            std::mem::replace(&mut *self.drive.lock(), replacement).crash();
+        }
+    }
+
+    /// The drive, if it is the one that is meant, and votes if that is minded.
+    fn checked_drive(&self, expected_id: DriveId, votes: bool) -> Result<MemoryDrive, Error> {
+        let drive = self.drive();
+        if drive.identity().drive != expected_id {
+            return Err(offline("another drive has its seat"));
+        }
+        if votes && drive.status() == Status::Rebuilding {
+            return Err(offline("it joins, and does not vote"));
+        }
+        Ok(drive)
+    }
+}
+
+fn offline(reason: &str) -> Error {
+    Error::Offline(reason.into())
+}
+
+/// What was last heard of a drive.
+#[derive(Clone)]
+struct CachedStatus {
+    identity: Identity,
+    status: Status,
+    positions: (u64, Vec<(u8, u64)>),
+    misses: u32,
+}
+
+/// A drive as one process sees it.
+#[derive(Clone)]
+pub(crate) struct DriveClient {
+    net: Arc<Net>,
+    local: Process,
+    bay: Arc<DriveBay>,
+    cached: Arc<Mutex<CachedStatus>>,
+    pending_marks: Arc<Mutex<Vec<WatermarkUpdate>>>,
+    page_records: usize,
+    mutant: Option<Mutant>,
+}
+
+/// Whom a request is for.
+#[derive(Clone, Copy)]
+struct RequestTarget {
+    drive: DriveId,
+    votes: bool,
+}
+
+impl DriveClient {
+    /// Returns the node that hosts the drive.
+    pub(crate) fn node(&self) -> types::NodeId {
+        types::NodeId::new(self.bay.node as u64)
+    }
+
+    pub(crate) fn new(net: &Arc<Net>, local: Process, bay: &Arc<DriveBay>, plan: &Plan) -> Self {
+        let cached = CachedStatus {
+            identity: bay.drive().identity(),
+            status: Status::Offline("its node was not heard yet".into()),
+            positions: (0, Vec::new()),
+            misses: MISSED_POLLS_MAX,
+        };
+        let client = Self {
+            net: Arc::clone(net),
+            local,
+            bay: Arc::clone(bay),
+            cached: Arc::new(Mutex::new(cached)),
+            pending_marks: Arc::default(),
+            page_records: plan.page_records,
+            mutant: plan.mutant,
+        };
+        client.poll_status();
+        client
+    }
+
+    fn is_local(&self) -> bool {
+        self.bay.node == self.local.node
+    }
+
+    /// Hears how the drive fares, if its node answers, and tells it what is settled.
+    pub(crate) fn poll_status(&self) {
+        if self.is_local() {
+            return;
+        }
+        let mut cached = self.cached.lock();
+        if !self.net.is_reachable(self.local.node, self.bay.node) {
+            cached.misses += 1;
+            if cached.misses >= MISSED_POLLS_MAX {
+                cached.status = Status::Offline("its node does not answer".into());
+            }
+            return;
+        }
+        let drive = self.bay.drive();
+        let mut pending_marks = self.pending_marks.lock();
+        if drive.identity().drive != cached.identity.drive {
+            pending_marks.clear();
+        }
+        *cached = CachedStatus {
+            positions: drive.log_positions(),
+            identity: drive.identity(),
+            status: drive.status(),
+            misses: 0,
+        };
+        pending_marks
+            .drain(..)
+            .for_each(|marks| drive.mark_committed(marks));
+    }
+
+    fn request_target(&self) -> Result<RequestTarget, Error> {
+        let cached = self.cached.lock();
+        match &cached.status {
+            Status::Offline(reason) => Err(Error::Offline(Arc::clone(reason))),
+            status => Ok(RequestTarget {
+                drive: cached.identity.drive,
+                votes: *status != Status::Rebuilding,
+            }),
+        }
+    }
+
+    /// Notes that this process has something open on the drive.
+    fn open_handle(&self, description: &str) -> Handle {
+        let description = format!(
+            "{description} on drive {} of set {}",
+            self.bay.drive_index, self.bay.set
+        );
+        self.net.handles.open(self.local, description)
+    }
+
+    /// Begins a shard file.
+    fn start_staging(
+        &self,
+        data: DataId,
+        record_key: Arc<RecordKey>,
+    ) -> DriveFuture<Box<dyn ShardStager>> {
+        if self.is_local() {
+            return self.call_local(|drive| drive.stage(data, record_key));
+        }
+        let stage = RemoteStage {
+            client: self.clone(),
+            data,
+            record_key,
+            frames: Vec::new(),
+        };
+        let started = self.call(false, |_| Box::pin(ready(Ok(()))));
+        Box::pin(async move {
+            started.await?;
+            Ok(Box::new(stage) as Box<dyn ShardStager>)
+        })
+    }
+
+    /// Asks a drive at hand, which does it at once.
+    fn call_local<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&MemoryDrive) -> DriveFuture<T>,
+    ) -> DriveFuture<T> {
+        if !self.net.is_alive(self.local) {
+            return Box::pin(pending());
+        }
+        let response = operation(&self.bay.drive());
+        let (net, local, delay) = (Arc::clone(&self.net), self.local, self.net.disk_delay());
+        Box::pin(async move {
+            let response = response.await;
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            net.wait_runnable(local).await;
+            response
+        })
+    }
+
+    /// Asks the drive. `votes` says whether an answer would be taken for a vote.
+    fn call<T: Send + 'static>(
+        &self,
+        votes: bool,
+        operation: impl FnOnce(&MemoryDrive) -> DriveFuture<T> + Send + 'static,
+    ) -> DriveFuture<T> {
+        if self.is_local() {
+            return self.call_local(operation);
+        }
+        let target = match self.request_target() {
+            Ok(target) => target,
+            Err(error) => return Box::pin(ready(Err(error))),
+        };
+        let (bay, votes) = (Arc::clone(&self.bay), votes && target.votes);
+        let handler = move || async move {
+            let response = operation(&bay.checked_drive(target.drive, votes)?).await;
+            bay.checked_drive(target.drive, votes)?;
+            response
+        };
+        with_timeout(
+            self.net
+                .call_node(self.local, self.bay.node, Traffic::Data, handler),
+        )
+    }
+}
+
+pub(crate) fn describe_key(record_key: &RecordKey) -> String {
+    let (bytes, key) = (
+        record_key.as_bytes(),
+        String::from_utf8_lossy(record_key.key()),
+    );
+    format!(
+        "{:?} {key} {:x?}",
+        record_key.space(),
+        &bytes[bytes.len() - 3..]
+    )
+}
+
+pub(crate) fn describe_header(header: &RecordHeader) -> String {
+    let RecordHeader {
+        kind,
+        location,
+        seq,
+        created_seq,
+        prev,
+        ..
+    } = header;
+    format!("{kind:?} {location:?} {seq:?}, born {created_seq:?} after {prev:?}")
+}
+
+/// Says what a drive made of a request, for those who look for a cause.
+fn log_result<T: Send + 'static>(
+    net: &Arc<Net>,
+    drive: &MemoryDrive,
+    description: String,
+    response: DriveFuture<T>,
+) -> DriveFuture<T> {
+    if !tracing::enabled!(tracing::Level::DEBUG) {
+        return response;
+    }
+    let (
+        net,
+        Identity {
+            pool, drive_index, ..
+        },
+    ) = (Arc::clone(net), drive.identity());
+    Box::pin(async move {
+        let response = response.await;
+        let error = response.as_ref().err();
+        tracing::debug!(at = ?net.elapsed(), pool, drive_index, ?error, "{description}");
+        response
+    })
+}
+
+/// An answer in time.
+fn with_timeout<T: Send + 'static>(
+    call: CallFuture<Result<Result<T, Error>, CallError>>,
+) -> DriveFuture<T> {
+    Box::pin(async move {
+        match timeout(DRIVE_TIMEOUT, call).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(CallError::NotSent)) => Err(offline("its node cannot be reached")),
+            Ok(Err(CallError::NoResponse)) => Err(offline("the connection broke")),
+            Err(_) => Err(Error::Timeout),
+        }
+    })
+}
+
+impl Drive for DriveClient {
+    fn identity(&self) -> Identity {
+        match self.is_local() {
+            true => self.bay.drive().identity(),
+            false => self.cached.lock().identity.clone(),
+        }
+    }
+
+    fn status(&self) -> Status {
+        match self.is_local() {
+            true => self.bay.drive().status(),
+            false => self.cached.lock().status.clone(),
+        }
+    }
+
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        let (cached, mutant) = (Arc::clone(&self.cached), self.mutant);
+        let pending_marks = match self.is_local() {
+            true => Vec::new(),
+            false => self.pending_marks.lock().clone(),
+        };
+        let (net, leaseholder) = (Arc::clone(&self.net), self.local.node);
+        let reply = self.call(false, move |drive| {
+            pending_marks
+                .into_iter()
+                .for_each(|marks| drive.mark_committed(marks));
+            let (header, fence) = (&commit.record.header, commit.fence);
+            net.observe_commit(drive.identity().pool, &commit.record_key, header);
+            let description = format!(
+                "{}: {} at {:?}",
+                describe_key(&commit.record_key),
+                describe_header(header),
+                fence.epoch
+            );
+            let record = (Arc::clone(&commit.record_key), header.seq);
+            let response = log_result(
+                &net,
+                drive,
+                description,
+                mutants::commit(mutant, drive, commit),
+            );
+            Box::pin(async move {
+                let committed = response.await?;
+                net.publish(WriteEvent::Stored {
+                    leaseholder,
+                    record,
+                });
+                Ok(committed)
+            })
+        });
+        if mutant == Some(Mutant::AckEarly) {
+            tokio::spawn(reply);
+            let position = self.log_positions().0;
+            return Box::pin(ready(Ok(Committed { position })));
+        }
+        let net = Arc::clone(&self.net);
+        Box::pin(async move {
+            let result = reply.await;
+            if let Err(Error::SequenceConflict(seq)) = &result {
+                net.report_violation(format!("order {seq:?} was given twice"));
+            }
+            let result = result?;
+            let mut cached = cached.lock();
+            cached.positions.0 = cached.positions.0.max(result.position);
+            Ok(result)
+        })
+    }
+
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        let fence_only = request.raise_fence.is_some()
+            && request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO);
+        if fence_only && self.net.is_reachable(self.local.node, self.bay.node) {
+            // There are a thousand of them at once, and nothing hangs on how long each takes.
+            return self.bay.drive().read_records(request);
+        }
+        let mutant = self.mutant;
+        let net = Arc::clone(&self.net);
+        self.call(true, move |drive| {
+            let description = format!("rows at {:?}", request.raise_fence.map(|fence| fence.epoch));
+            log_result(
+                &net,
+                drive,
+                description,
+                mutants::read_records(mutant, drive, request),
+            )
+        })
+    }
+
+    fn scan(&self, mut scan: Scan) -> DriveFuture<ScanPage> {
+        scan.max_records = scan.max_records.min(self.page_records);
+        self.call(true, move |drive| drive.scan(scan))
+    }
+
+    fn mark_committed(&self, marks: WatermarkUpdate) {
+        match self.is_local() {
+            true if self.net.is_alive(self.local) => self.bay.drive().mark_committed(marks),
+            true => {}
+            false => self.pending_marks.lock().push(marks),
+        }
+    }
+
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        let net = Arc::clone(&self.net);
+        self.call(false, move |drive| {
+            let description = format!(
+                "{} without {:?} at {:?}",
+                describe_key(&discard.record_key),
+                discard.records,
+                discard.fence.epoch
+            );
+            log_result(&net, drive, description, drive.discard(discard))
+        })
+    }
+
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        let handle = self.open_handle(&format!("a stage of {data}"));
+        let started = self.start_staging(data, record_key);
+        Box::pin(async move {
+            let stage = OpenStage {
+                stage: started.await?,
+                _handle: handle,
+            };
+            Ok(Box::new(stage) as Box<dyn ShardStager>)
+        })
+    }
+
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        let handle = self.open_handle(&format!("a reader of {files:?}"));
+        let reader = self.bay.drive().read_shards(files);
+        Box::new(SimShardReader {
+            client: self.clone(),
+            host: self.net.process(self.bay.node),
+            reader: reader.into(),
+            _handle: handle,
+        })
+    }
+
+    fn meta_write(&self, mut writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        if self.mutant == Some(Mutant::VoteNotSynced) {
+            writes.retain(|write| write.key != "raft/vote");
+        }
+        let records = writes
+            .iter()
+            .filter(|write| write.key.starts_with(b"raft/"));
+        records
+            .flat_map(|write| &write.value)
+            .for_each(|record| self.net.check_raft_nonce(record));
+        match self.is_local() {
+            true => self.call_local(|drive| drive.meta_write(writes)),
+            false => Box::pin(ready(Err(REMOTE_METADATA_ERROR))),
+        }
+    }
+
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        match self.is_local() {
+            true => self.call_local(|drive| drive.meta_scan(prefix)),
+            false => Box::pin(ready(Err(REMOTE_METADATA_ERROR))),
+        }
+    }
+
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        match self.is_local() {
+            true => self.bay.drive().log_positions(),
+            false => self.cached.lock().positions.clone(),
+        }
+    }
+}
+
+/// The small store of a drive is its node's own.
+const REMOTE_METADATA_ERROR: Error = Error::Io(std::io::ErrorKind::Unsupported);
+
+/// A shard file that is written on another node: it travels as a whole.
+struct RemoteStage {
+    client: DriveClient,
+    data: DataId,
+    record_key: Arc<RecordKey>,
+    frames: Vec<Bytes>,
+}
+
+impl ShardStager for RemoteStage {
+    fn append(
+        &mut self,
+        frames: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
+        self.frames.push(frames);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn finish(self: Box<Self>) -> DriveFuture<StagedShard> {
+        let Self {
+            client,
+            data,
+            record_key,
+            frames,
+        } = *self;
+        client.call(false, move |drive| {
+            let stage = drive.stage(data, record_key);
+            Box::pin(async move {
+                let mut stage = stage.await?;
+                for piece in frames {
+                    stage.append(piece).await?;
+                }
+                stage.finish().await
+            })
+        })
+    }
+}
+
+/// Shard files that stay as long as this lives, and the process that has them.
+struct SimShardReader {
+    client: DriveClient,
+    host: Option<Process>,
+    reader: Arc<dyn ShardReader>,
+    _handle: Handle,
+}
+
+impl ShardReader for SimShardReader {
+    fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
+        let reader = Arc::clone(&self.reader);
+        if self.client.is_local() {
+            return self.client.call_local(|_| reader.read(read));
+        }
+        match self.host {
+            Some(host) => {
+                let handler = move || async move { reader.read(read).await };
+                with_timeout(
+                    self.client
+                        .net
+                        .call(self.client.local, host, Traffic::Data, handler),
+                )
+            }
+            None => Box::pin(ready(Err(offline("its node cannot be reached")))),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Encrypted objects: what the S3 door does for them, with the same `seal`.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use crypto::{
+    DataKey, EncryptedPart, Envelope, EnvelopeContext, EnvelopeKind, KeyEncryptionKey, Salt,
+    StreamDecryptor, StreamEncryptor,
+};
+use store::{Body, Error, Extent, ObjectMetadata};
+use types::ByteRange;
+
+use crate::clients::{Client, key};
+use crate::world::deployment;
+
+/// One for all envelopes, so that only salts keep their ciphers apart.
+const SSE_C_KEY: [u8; 32] = [9; 32];
+
+/// The key of a new object and its envelope; neither in a plain world.
+#[derive(Default)]
+pub(crate) struct ObjectEncryption {
+    key: Option<DataKey>,
+    pub(crate) metadata: ObjectMetadata,
+}
+
+impl ObjectEncryption {
+    /// The body of a part, or with the number 0 that of a whole object.
+    pub(crate) fn body(&self, number: u16, mut plain: Bytes) -> SimBody {
+        let Some(key) = &self.key else {
+            return SimBody {
+                bytes: plain,
+                ..SimBody::default()
+            };
+        };
+        let (size, salt) = (plain.len() as u64, random());
+        let mut encryptor = StreamEncryptor::new(key, &EncryptedPart { number, size, salt });
+        let (md5_input, mut bytes) = (vec![plain.clone()], Vec::<u8>::new());
+        while !plain.is_empty() {
+            let chunk = assert_recorded(|| encryptor.update(&mut plain).unwrap().unwrap());
+            bytes.extend_from_slice(&chunk);
+        }
+        SimBody {
+            bytes: bytes.into(),
+            salt: Some(salt),
+            md5_input: Some(md5_input),
+            metadata: match number {
+                0 => self.metadata.clone(),
+                _ => ObjectMetadata::default(),
+            },
+        }
+    }
+}
+
+/// What the store gets.
+#[derive(Default)]
+pub(crate) struct SimBody {
+    pub(crate) bytes: Bytes,
+    salt: Option<Salt>,
+    md5_input: Option<Vec<Bytes>>,
+    metadata: ObjectMetadata,
+}
+
+impl Body for SimBody {
+    type Error = Infallible;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Infallible> {
+        self.bytes.next().await
+    }
+
+    fn salt(&self) -> Option<Salt> {
+        self.salt
+    }
+
+    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
+        self.md5_input.as_mut().map(std::mem::take)
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        Ok(self.metadata.clone())
+    }
+}
+
+impl Client {
+    pub(crate) fn new_encryption(&self, number: usize) -> ObjectEncryption {
+        if !self.world.plan.encrypted {
+            return ObjectEncryption::default();
+        }
+        let data_key = DataKey::new(&random());
+        let metadata = ObjectMetadata {
+            envelope: Some(self.wrap_key(number, &data_key).to_bytes()),
+            ..ObjectMetadata::default()
+        };
+        ObjectEncryption {
+            key: Some(data_key),
+            metadata,
+        }
+    }
+
+    /// What was written, of all that the store gave of a version.
+    pub(crate) fn decrypt(
+        &self,
+        number: usize,
+        metadata: &ObjectMetadata,
+        stored: Vec<u8>,
+    ) -> Vec<u8> {
+        if !self.world.plan.encrypted {
+            return stored;
+        }
+        let (_, data_key) = self.unwrap_key(number, metadata);
+        let parts: Vec<EncryptedPart> = metadata.extents.iter().map(Extent::to_segment).collect();
+        let mut decryptor = StreamDecryptor::new(&data_key, &parts, ByteRange::full(u64::MAX));
+        let (len, plain) = (stored.len() as u64, decryptor.update(stored.into()));
+        let plain = plain.expect("each package opens");
+        let expected_len: u64 = parts
+            .iter()
+            .map(|part| crypto::ciphertext_len(part.size))
+            .sum();
+        assert_eq!(len, expected_len, "each package is whole");
+        plain.into()
+    }
+
+    /// Gives the current version another envelope, of which no reader may notice anything.
+    pub(crate) async fn rewrap(&self, number: usize) -> Result<(), Error> {
+        let name = key(number);
+        let found = self.store.find(self.bucket, &name, None).await?;
+        let (old, data_key) = self.unwrap_key(number, &found.metadata);
+        let (new, version) = (self.wrap_key(number, &data_key), found.header.version);
+        let request = self.store.rewrap(self.bucket, &name, version, &old, &new);
+        request.await
+    }
+
+    fn wrap_key(&self, number: usize, data_key: &DataKey) -> Envelope {
+        let (kek, context) = (KeyEncryptionKey::new(SSE_C_KEY), self.context(number));
+        assert_recorded(|| {
+            Envelope::wrap_key(EnvelopeKind::SseC, &kek, &context, data_key, random())
+        })
+    }
+
+    fn unwrap_key(&self, number: usize, metadata: &ObjectMetadata) -> (Envelope, DataKey) {
+        assert!(
+            metadata.version_mac.is_some(),
+            "key {number} is bound to no version"
+        );
+        let envelope = Envelope::from_bytes(metadata.envelope.as_deref().unwrap()).unwrap();
+        let data_key =
+            envelope.unwrap_key(&KeyEncryptionKey::new(SSE_C_KEY), &self.context(number));
+        (envelope, data_key.expect("an envelope opens"))
+    }
+
+    fn context(&self, number: usize) -> EnvelopeContext {
+        ObjectMetadata::default().encryption_context(deployment(), self.bucket, &key(number))
+    }
+}
+
+/// Encrypts one text, which the recorder must see: one that is blind finds nothing twice.
+fn assert_recorded<T>(encrypt: impl FnOnce() -> T) -> T {
+    let before = crypto::recorded_nonce_count();
+    let encrypted = encrypt();
+    assert_eq!(crypto::recorded_nonce_count(), before + 1, "pairs recorded");
+    encrypted
+}
+
+fn random<const LEN: usize>() -> [u8; LEN] {
+    let mut bytes = [0; LEN];
+    getrandom::fill(&mut bytes).unwrap();
+    bytes
+}

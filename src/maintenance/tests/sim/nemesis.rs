@@ -1,0 +1,333 @@
+//! What goes wrong in a world. Each one has some kinds of trouble, and not the others.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster_state::{Command, LeaseGrant, PoolChange};
+use drive::{Fault, RecordKey};
+use tokio::time::{sleep, timeout};
+
+use crate::clients::key;
+use crate::drives::DriveBay;
+use crate::mutants::Mutant;
+use crate::node::leaseholder_id;
+use crate::rng::Rng;
+use crate::world::{MIRRORS, World};
+
+/// The kinds of trouble that a world has.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FaultSet {
+    /// Processes are killed and start again.
+    kills: bool,
+    /// All nodes lose their power at once.
+    power_cuts: bool,
+    /// Links are cut, one way or both.
+    partitions: bool,
+    /// Processes stand still.
+    pauses: bool,
+    /// Drives hang, fail or are full for a while.
+    drives: bool,
+    /// What one drive holds is damaged.
+    pub(crate) corruption: bool,
+    /// The same drive is replaced by an empty one.
+    replacement: bool,
+    /// Drives that hold the ledger hang or fail for a while.
+    pub(crate) mirrors: bool,
+    /// One node loses them all.
+    pub(crate) raft_wipe: bool,
+    /// The ledger's leader moves slots of the living.
+    lease_moves: bool,
+}
+
+impl FaultSet {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        Self {
+            kills: rng.one_in(2),
+            power_cuts: rng.one_in(4),
+            partitions: rng.one_in(2),
+            pauses: rng.one_in(4),
+            drives: rng.one_in(2),
+            corruption: rng.one_in(4),
+            replacement: rng.one_in(5),
+            mirrors: rng.one_in(3),
+            raft_wipe: rng.one_in(8),
+            lease_moves: rng.one_in(2),
+        }
+    }
+
+    /// Nothing that holds the ledger up.
+    pub(crate) fn for_lease_churn(rng: &mut Rng) -> Self {
+        Self {
+            drives: rng.one_in(2),
+            replacement: rng.one_in(5),
+            lease_moves: true,
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum FaultKind {
+    Kill,
+    PowerCut,
+    Partition,
+    Pause,
+    Drive,
+    Corrupt,
+    Replace,
+    Mirror,
+    WipeRaftState,
+    MoveSlot,
+}
+
+/// Faults that pass.
+const TRANSIENT_FAULTS: [Fault; 6] = [
+    Fault::Offline,
+    Fault::Full,
+    Fault::ReadOnly,
+    Fault::ReadError,
+    Fault::Stall,
+    Fault::LateCommits,
+];
+
+/// Makes trouble for ever.
+pub(crate) async fn inject_faults(world: Arc<World>, mut rng: Rng) {
+    let enabled = &world.plan.faults;
+    let kinds = [
+        (enabled.kills, FaultKind::Kill),
+        (enabled.power_cuts, FaultKind::PowerCut),
+        (enabled.partitions, FaultKind::Partition),
+        (enabled.pauses, FaultKind::Pause),
+        (enabled.drives, FaultKind::Drive),
+        (enabled.corruption, FaultKind::Corrupt),
+        (
+            enabled.replacement || world.plan.loses_writes,
+            FaultKind::Replace,
+        ),
+        (enabled.mirrors, FaultKind::Mirror),
+        (
+            enabled.raft_wipe && world.plan.nodes > 2,
+            FaultKind::WipeRaftState,
+        ),
+        (world.plan.pools, FaultKind::MoveSlot),
+    ];
+    let kinds = kinds.iter().filter(|(enabled, _)| *enabled);
+    let kinds: Vec<FaultKind> = kinds.map(|(_, kind)| *kind).collect();
+    // As long as there is something to disturb.
+    let interval_ms = world.plan.think_max_ms * world.plan.ops_per_client / 8;
+    while !kinds.is_empty() {
+        sleep(rng.millis(1, interval_ms)).await;
+        let kind = rng.pick(&kinds);
+        world.net.trace_event(&[3, kind as u64]);
+        // Some outlast an election, and the patience of who waits for all.
+        let max_ms = rng.pick(&[interval_ms, interval_ms, interval_ms, 5_000]);
+        let duration = rng.millis(1, max_ms);
+        inject(&world, kind, duration, &mut rng).await;
+    }
+}
+
+async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &mut Rng) {
+    let (nodes, node) = (world.plan.nodes, rng.below(world.plan.nodes));
+    tracing::debug!(at = ?world.net.elapsed(), node, ?duration, "{kind:?}");
+    match kind {
+        FaultKind::Kill => {
+            world.kill(node);
+            sleep(duration).await;
+            world.start(node);
+        }
+        FaultKind::PowerCut => {
+            (0..nodes).for_each(|node| world.kill(node));
+            for node in 0..nodes {
+                sleep(rng.millis(0, 1_000)).await;
+                world.start(node);
+            }
+        }
+        FaultKind::Partition => {
+            partition(world, node, rng);
+            sleep(duration).await;
+            world.restore_links();
+        }
+        FaultKind::Pause => {
+            world.net.pause(node, true);
+            sleep(duration).await;
+            world.net.pause(node, false);
+        }
+        FaultKind::Drive => {
+            let set = rng.pick(&world.bays);
+            fail_drives(&[rng.pick(&set)], rng.pick(&TRANSIENT_FAULTS), duration).await;
+        }
+        FaultKind::Mirror => {
+            let mut bays = world.mirrors[node].clone();
+            bays.rotate_left(rng.below(MIRRORS));
+            fail_drives(
+                &bays[..=rng.below(MIRRORS)],
+                rng.pick(&TRANSIENT_FAULTS),
+                duration,
+            )
+            .await;
+        }
+        FaultKind::Corrupt => corrupt_victim(world, rng),
+        // What a second one takes with it may be the last copy.
+        FaultKind::Replace if !world.drive_replaced.swap(true, Ordering::Relaxed) => {
+            lose_victim(world, duration).await;
+        }
+        FaultKind::WipeRaftState if !world.raft_state_wiped.swap(true, Ordering::Relaxed) => {
+            world.kill(node);
+            world.mirrors[node]
+                .iter()
+                .for_each(|bay| bay.drive().wipe());
+            world.start(node);
+        }
+        FaultKind::Replace | FaultKind::WipeRaftState => {}
+        FaultKind::MoveSlot => {
+            let slot = world.slot(rng.below(world.plan.keys)).number();
+            let slots = vec![(slot, rng.pick(&[0, 1]))];
+            propose(
+                world,
+                node,
+                Command::Pools(PoolChange::StartMigration {
+                    slots,
+                    balanced: true,
+                }),
+            )
+            .await;
+        }
+    }
+}
+
+/// The victim loses what it acknowledges for a while, or all.
+async fn lose_victim(world: &World, duration: Duration) {
+    let (set, drive_index) = world.plan.victim;
+    let bay = &world.bays[set][drive_index];
+    if world.plan.loses_writes {
+        bay.drive().inject_fault(Fault::IgnoreSync);
+        sleep(duration).await;
+        return bay.roll_back();
+    }
+    let replacement = world.new_drive(set, drive_index);
+    if world.plan.mutant != Some(Mutant::EmptyVotes) {
+        replacement.inject_fault(Fault::Rebuilding);
+    }
+    bay.replace(replacement);
+}
+
+/// Cuts a node off from some of the others.
+fn partition(world: &World, node: usize, rng: &mut Rng) {
+    let direction = rng.below(3);
+    for other in (0..world.plan.nodes).filter(|other| *other != node) {
+        if rng.one_in(3) {
+            continue;
+        }
+        if direction != 0 {
+            world.net.cut(node, other, true);
+        }
+        if direction != 1 {
+            world.net.cut(other, node, true);
+        }
+    }
+}
+
+async fn fail_drives(bays: &[Arc<DriveBay>], fault: Fault, duration: Duration) {
+    let drives: Vec<_> = bays.iter().map(|bay| bay.drive()).collect();
+    drives.iter().for_each(|drive| drive.inject_fault(fault));
+    sleep(duration).await;
+    let pairs = bays.iter().zip(&drives);
+    pairs.for_each(|(bay, drive)| bay.clear_fault(drive, fault));
+}
+
+/// Asks for a change, and does not wait long for what becomes of it.
+async fn propose(world: &World, node: usize, command: Command) {
+    if let Some(services) = world.services(node) {
+        let _ = timeout(
+            Duration::from_millis(500),
+            services.cluster_state.propose(command),
+        )
+        .await;
+    }
+}
+
+/// Has slots granted to whoever lives, as by a leader that takes their holders for dead.
+pub(crate) async fn move_leases(world: Arc<World>, mut rng: Rng) {
+    let plan = &world.plan;
+    if !plan.faults.lease_moves {
+        return;
+    }
+    let interval_ms = plan.think_max_ms + if plan.lease_churn { 0 } else { 300 };
+    loop {
+        sleep(rng.millis(1, interval_ms)).await;
+        let Some(services) = world.services(rng.below(plan.nodes)) else {
+            continue;
+        };
+        let (node, start) = leaseholder_id(&world, services.process);
+        let chosen = rng.below(plan.keys);
+        let keys = (0..plan.keys).filter(|key| *key == chosen || plan.lease_churn);
+        let grants = vec![LeaseGrant {
+            node: node.as_u64(),
+            incarnation: start.as_u64(),
+            slots: keys.map(|key| world.slot(key).number()).collect(),
+        }];
+        propose(
+            &world,
+            services.process.node,
+            Command::GrantLeases { grants },
+        )
+        .await;
+    }
+}
+
+/// Has drives give up what is staged, as if its commit had taken an hour. Often: a file waits for
+/// no longer than a few messages take.
+pub(crate) async fn expire_staged_files(world: Arc<World>, mut rng: Rng) {
+    loop {
+        sleep(rng.millis(1, 20 + 4 * world.plan.delay_max_ms)).await;
+        let set = rng.pick(&world.bays);
+        let bay = rng.pick(&set);
+        let files = bay.drive().discard_staged();
+        if files > 0 {
+            tracing::debug!(at = ?world.net.elapsed(), set = bay.set, place = bay.drive_index, files, "Tidy");
+        }
+    }
+}
+
+/// Damages what the victim holds of some key.
+fn corrupt_victim(world: &World, rng: &mut Rng) {
+    let (set, drive_index) = world.plan.victim;
+    let drive = world.bays[set][drive_index].drive();
+    let number = rng.below(world.plan.keys);
+    let record_key = RecordKey::object(world.bucket(), &key(number));
+    let records = world.records(&drive, number).unwrap_or_default();
+    // Damage in an index is another thing: a drive that finds it joins.
+    for header in records.iter().map(|record| record.header) {
+        let (created_seq, seq) = (header.created_seq, header.seq);
+        match rng.below(3) {
+            0 => drop(drive.corrupt_shard(header.data_id, rng.below(2_000))),
+            1 => drop(drive.corrupt_inline(&record_key, created_seq, seq, rng.below(40))),
+            _ => drop(drive.corrupt_log_record(&record_key, created_seq, seq)),
+        }
+    }
+}
+
+impl World {
+    fn restore_links(&self) {
+        for from in 0..self.plan.nodes {
+            (0..self.plan.nodes).for_each(|to| self.net.cut(from, to, false));
+        }
+    }
+
+    /// Everything works again, and every node has a process.
+    pub(crate) fn clear_faults(self: &Arc<Self>) {
+        self.restore_links();
+        for node in 0..self.plan.nodes {
+            self.net.pause(node, false);
+            self.start(node);
+        }
+        for bay in self.all_bays() {
+            // One that is being replaced stays away.
+            let cleared = TRANSIENT_FAULTS
+                .iter()
+                .filter(|fault| **fault != Fault::Offline || bay.replacement().is_none());
+            cleared.for_each(|fault| bay.drive().clear_fault(*fault));
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! A node's process: the real ledger, store and upkeep, and what stands in for gossip and for the care of seats.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use cluster_state::{
+    ClusterSecret, ClusterState, ClusterStateConfig, Command, NodeConfig, PositionedDrive,
+};
+use crypto::VersionMac;
+use drive::{Drive, Fault, MemoryDrive, Status};
+use maintenance::{Maintenance, MaintenanceConfig, StoreSync};
+use placement::LeaseholderId;
+use store::{SetConfig, Store};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use types::{Epoch, NodeId, StartId};
+
+use crate::drives::{DriveBay, DriveClient};
+use crate::mutants::{Mutant, copy_fences};
+use crate::net::Process;
+use crate::oracles::compare_views;
+use crate::rng::Rng;
+use crate::transport::{SimForwarder, SimRaftTransport, node_id};
+use crate::world::{World, deployment};
+
+/// How often drives of other nodes are looked at.
+const DRIVE_POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// A process that was not heard of for so long is taken for dead.
+const FAILURE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// A process that lives, as far as it has come.
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) cluster_state: OnceLock<Arc<ClusterState>>,
+    pub(crate) services: OnceLock<Arc<Services>>,
+}
+
+/// A process that serves.
+pub(crate) struct Services {
+    pub(crate) process: Process,
+    pub(crate) cluster_state: Arc<ClusterState>,
+    pub(crate) bucket_state: maintenance::ClusterBucketState,
+    pub(crate) store: Arc<Store>,
+    pub(crate) maintenance: Maintenance,
+}
+
+/// What leases call a process.
+pub(crate) fn leaseholder_id(world: &World, process: Process) -> LeaseholderId {
+    let start = match world.plan.mutant {
+        Some(Mutant::RestartInEpoch) => 1,
+        _ => process.start,
+    };
+    (NodeId::new(node_id(process.node)), StartId::new(start))
+}
+
+impl Node {
+    /// All that a process does, until its death.
+    pub(crate) async fn run(self: Arc<Self>, world: Arc<World>, local: Process) {
+        tokio::select! {
+            biased;
+            () = world.net.wait_killed(local) => {}
+            () = self.serve(&world, local) => {}
+        }
+        let cluster_state = self.cluster_state.get().cloned();
+        drop(self);
+        // It reaches neither drives nor nodes any more, but its timers would go on.
+        if let Some(cluster_state) = cluster_state {
+            cluster_state.close().await;
+        }
+    }
+
+    async fn serve(&self, world: &Arc<World>, local: Process) {
+        let cluster_state = open_cluster_state(world, local).await;
+        self.cluster_state
+            .get_or_init(|| Arc::clone(&cluster_state));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(compare_views(Arc::clone(world), Arc::clone(&cluster_state)));
+        while cluster_state.barrier().await.is_err() || cluster_state.view().deployment.is_empty() {
+            sleep(world.plan.gossip_interval).await;
+        }
+        let sets: Vec<Vec<DriveClient>> = world
+            .bays
+            .iter()
+            .map(|set| drive_clients(world, local, set))
+            .collect();
+        let config = |clients: &Vec<DriveClient>| SetConfig {
+            deployment: deployment(),
+            pool: clients[0].identity().pool,
+            drives: as_dyn_drives(clients),
+            nodes: clients.iter().map(DriveClient::node).collect(),
+            standard: world.plan.geometry,
+            reduced: world.plan.geometry,
+            membership: membership(&cluster_state, &clients[0]),
+        };
+        let (synced_tx, synced_index) = watch::channel(0);
+        let forwarder = SimForwarder {
+            world: Arc::clone(world),
+            local,
+            cluster_state: Arc::clone(&cluster_state),
+            synced_index,
+        };
+        let store = Arc::new(Store::new(
+            deployment(),
+            sets.iter().map(config).collect(),
+            Arc::new(forwarder),
+        ));
+        store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
+        store.set_bucket_state_source(maintenance::ClusterBucketState::new(&cluster_state));
+        store.set_slot_pools(&maintenance::slot_owners(&cluster_state.view().pools));
+        let (node, start) = leaseholder_id(world, local);
+        let sync = StoreSync::new(node, start).run(
+            Arc::clone(&cluster_state),
+            Arc::clone(&store),
+            synced_tx,
+        );
+        tasks.spawn(with_wakeup_lag(Arc::clone(world), local, sync));
+        tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
+            &cluster_state,
+        )));
+        tasks.spawn(allocate_leases(
+            Arc::clone(world),
+            local,
+            Arc::clone(&cluster_state),
+        ));
+        let maintenance_config = MaintenanceConfig {
+            scrub_interval: Duration::MAX,
+            upload_max_age: Duration::MAX,
+            poll_interval: world.plan.poll_interval,
+            max_retry_delay: Duration::from_secs(30),
+            ..MaintenanceConfig::default()
+        };
+        let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config);
+        let services = self.services.get_or_init(|| {
+            Arc::new(Services {
+                process: local,
+                bucket_state: maintenance::ClusterBucketState::new(&cluster_state),
+                cluster_state,
+                store,
+                maintenance,
+            })
+        });
+        tasks.spawn(Arc::clone(services).manage_drives(Arc::clone(world)));
+        loop {
+            sleep(DRIVE_POLL_INTERVAL).await;
+            sets.iter().flatten().for_each(DriveClient::poll_status);
+        }
+    }
+}
+
+fn drive_clients(world: &World, local: Process, bays: &[Arc<DriveBay>]) -> Vec<DriveClient> {
+    bays.iter()
+        .map(|bay| DriveClient::new(&world.net, local, bay, &world.plan))
+        .collect()
+}
+
+fn as_dyn_drives(clients: &[DriveClient]) -> Vec<Arc<dyn Drive>> {
+    clients
+        .iter()
+        .map(|client| Arc::new(client.clone()) as _)
+        .collect()
+}
+
+/// Opens it as soon as enough drives are there.
+async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterState> {
+    let node = NodeConfig {
+        pools: [0].into(),
+        ..NodeConfig::default()
+    };
+    loop {
+        let net = Arc::clone(&world.net);
+        let live = move || {
+            (0..net.nodes())
+                .filter(|node| net.is_reachable(local.node, *node))
+                .map(node_id)
+                .collect()
+        };
+        let drives = as_dyn_drives(&drive_clients(world, local, &world.mirrors[local.node]));
+        let config = ClusterStateConfig {
+            nodes: (0..world.plan.nodes)
+                .map(|at| (node_id(at), node.clone()))
+                .collect(),
+            transport: Arc::new(SimRaftTransport(Arc::clone(world), local)),
+            live_nodes: Arc::new(live),
+            snapshot_every: world.plan.snapshot_every,
+            ..ClusterStateConfig::single_node(
+                drives,
+                ClusterSecret::from_bytes([7; 32]),
+                node_id(local.node),
+            )
+        };
+        match ClusterState::open(config).await {
+            Ok(cluster_state) => return cluster_state,
+            Err(cluster_state::Error::TooFewDrives) => sleep(DRIVE_POLL_INTERVAL).await,
+            Err(error) => panic!("the ledger of {local:?} does not open: {error}"),
+        }
+    }
+}
+
+/// Does this, but while there is trouble goes on only some time after it could.
+async fn with_wakeup_lag(world: Arc<World>, local: Process, work: impl Future<Output = ()>) {
+    let (mut work, mut rng) = (pin!(work), Rng::new(world.plan.seed, 100 + local.start));
+    loop {
+        let mut is_woken = false;
+        let is_done = poll_fn(|context| match std::mem::replace(&mut is_woken, true) {
+            false => work.as_mut().poll(context).map(|()| true),
+            true => Poll::Ready(false),
+        });
+        if is_done.await {
+            return;
+        }
+        if !world.is_fault_free() {
+            sleep(rng.millis(0, world.plan.lag_max_ms)).await;
+        }
+        world.net.wait_runnable(local).await;
+    }
+}
+
+/// Grants slots to the processes that this one hears of, be it through another.
+async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<ClusterState>) {
+    let ((serving_tx, serving), (_changed, changes)) =
+        (watch::channel(Vec::new()), watch::channel(0));
+    let gossip = async {
+        let (net, mut last_seen) = (&world.net, vec![None; world.plan.nodes]);
+        loop {
+            for (node, last_seen) in last_seen.iter_mut().enumerate() {
+                if (0..net.nodes())
+                    .any(|via| net.is_reachable(local.node, via) && net.is_reachable(via, node))
+                {
+                    *last_seen = world
+                        .services(node)
+                        .map(|services| (services.process, Instant::now()));
+                }
+            }
+            let recent = last_seen
+                .iter()
+                .flatten()
+                .filter(|(_, at)| at.elapsed() < FAILURE_TIMEOUT);
+            serving_tx.send_replace(
+                recent
+                    .map(|(process, _)| leaseholder_id(&world, *process))
+                    .collect(),
+            );
+            sleep(world.plan.gossip_interval).await;
+        }
+    };
+    tokio::join!(
+        gossip,
+        maintenance::run_lease_allocator(cluster_state, || serving.borrow().clone(), changes)
+    );
+}
+
+/// The membership index of a drive's set.
+fn membership(cluster_state: &ClusterState, drive: &impl Drive) -> Epoch {
+    let identity = drive.identity();
+    cluster_state
+        .view()
+        .membership_epoch(identity.pool, identity.set)
+}
+
+/// What the ledger calls a drive.
+pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
+    let identity = drive.identity();
+    PositionedDrive {
+        pool: identity.pool,
+        set: identity.set,
+        index: identity.drive_index,
+        drive: identity.drive.to_string(),
+    }
+}
+
+impl Services {
+    /// Moves keys, and looks after the node's own seats: an empty drive is admitted and then rebuilt before it votes.
+    /// What fails is tried again.
+    async fn manage_drives(self: Arc<Self>, world: Arc<World>) {
+        loop {
+            sleep(world.plan.poll_interval).await;
+            if self.store.is_migrating() {
+                let _ = maintenance::migrate_keys(&self.cluster_state, &self.store).await;
+            }
+            for bay in world
+                .bays
+                .iter()
+                .flatten()
+                .filter(|bay| bay.node == self.process.node)
+            {
+                if let Some(replacement) = bay.replacement() {
+                    self.admit_drive(&world, bay, &replacement).await;
+                } else if bay.drive().status() == Status::Rebuilding {
+                    self.activate_if_rebuilt(bay).await;
+                }
+            }
+        }
+    }
+
+    /// Has the ledger admit a drive, which then refuses all that is older, and takes its seat.
+    async fn admit_drive(
+        &self,
+        world: &World,
+        bay: &DriveBay,
+        replacement: &MemoryDrive,
+    ) -> Option<()> {
+        let assignment = assignment_of(replacement);
+        bay.vacate();
+        self.cluster_state
+            .propose(Command::AdmitDrive { drive: assignment })
+            .await
+            .ok()?;
+        self.store.catch_up().await;
+        if world.plan.mutant == Some(Mutant::FencesFromPeers) {
+            let peer = world.bays[bay.set]
+                .iter()
+                .rfind(|peer| peer.drive_index != bay.drive_index)?;
+            copy_fences(&peer.drive(), replacement);
+        } else {
+            let membership = membership(&self.cluster_state, replacement);
+            self.store
+                .fence_admitted_drive(replacement, membership)
+                .await
+                .ok()?;
+        }
+        if world.plan.mutant == Some(Mutant::EmptyVotes) {
+            let assignment = assignment_of(replacement);
+            self.cluster_state
+                .propose(Command::ActivateDrive { drive: assignment })
+                .await
+                .ok()?;
+        }
+        world.net.wait_runnable(self.process).await;
+        bay.install_replacement();
+        self.store.on_drive_reattached(bay.set, bay.drive_index);
+        Some(())
+    }
+
+    /// Lets a drive vote that holds everything, as the recounts of all nodes say.
+    async fn activate_if_rebuilt(&self, bay: &DriveBay) {
+        let (up_to_date, drive) = (self.store.verified_drives().await, bay.drive());
+        let rebuilt = store::VerifiedDrive {
+            set: bay.set,
+            drive_index: bay.drive_index,
+            membership: membership(&self.cluster_state, &drive),
+        };
+        let assignment = assignment_of(&drive);
+        if up_to_date.contains(&rebuilt)
+            && self
+                .cluster_state
+                .propose(Command::ActivateDrive { drive: assignment })
+                .await
+                .is_ok()
+        {
+            drive.clear_fault(Fault::Rebuilding);
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! What must hold in every world, beside what clients are told.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, State};
+use drive::{Drive, Fault, KeySpace, MemoryDrive, RecordKey, Scan, VersionSelector};
+use futures_util::FutureExt;
+use store::HealDepth;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+use types::{RecordHeader, RecordKind};
+
+use crate::clients::{Client, History, key, now};
+use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
+use crate::rng::Rng;
+use crate::world::World;
+
+/// How long it may take, after all troubles, until everything is whole.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
+/// After so many scrubs more one must have found all whole.
+const SCRUBS_MAX: usize = 3;
+/// How long the last readers wait.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(330);
+
+/// After the same entry all nodes have the same state, and always had.
+pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterState>) {
+    let mut changes = cluster_state.watch_applied();
+    while changes.changed().await.is_ok() {
+        let (index, view) = (*changes.borrow_and_update(), cluster_state.view());
+        world.net.trace_event(&[1, index]);
+        if !world.states.lock().contains_key(&index) {
+            tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.migrations, "entry {index:x}");
+        }
+        let mut states = world.states.lock();
+        let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
+        // Equal values may still be written differently into snapshots and backups.
+        if *first != view || serialize_state(first) != serialize_state(&view) {
+            tracing::debug!(at = ?world.net.elapsed(), "first {first:?}, now {view:?}");
+            let message = format!("nodes differ on entry {index} of the ledger");
+            world.net.report_violation(message);
+        }
+    }
+}
+
+/// Without the leases: a list of numbers has one way to be written, and that was a tenth of all work.
+fn serialize_state(state: &State) -> Vec<u8> {
+    let without_leases = State {
+        leases: Vec::new(),
+        ..state.clone()
+    };
+    serde_json::to_vec(&without_leases).unwrap()
+}
+
+/// No drive loses its copy of what is committed, as long as nothing newer is there.
+pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
+    let (mut before, record_key) = (Vec::new(), RecordKey::object(world.bucket(), &key(number)));
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(now) = copies(&world, number) else {
+            continue;
+        };
+        for lost @ (pool, _, header) in &before {
+            if !now.contains(lost) && world.net.is_newest(*pool, record_key.clone(), header) {
+                let all = before
+                    .iter()
+                    .filter(|copy| (copy.0, copy.2) == (*pool, *header));
+                if quorum::is_write_quorum(header, all.map(|copy| copy.1).collect()) {
+                    world
+                        .net
+                        .report_violation(format!("a good copy of key {number} is gone: {lost:?}"));
+                }
+            }
+        }
+        before = now;
+    }
+}
+
+/// Pool, place and head of each whole copy of a key, but the victim's. `None` unless all drives say.
+fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
+    let mut copies = Vec::new();
+    for bay in world
+        .bays
+        .iter()
+        .flatten()
+        .filter(|bay| (bay.set, bay.drive_index) != world.plan.victim)
+    {
+        let (drive, files) = (bay.drive(), bay.drive().files());
+        let records = world
+            .records(&drive, number)?
+            .into_iter()
+            .filter_map(|found| found.record);
+        let intact = records.filter(|record| {
+            record.header.kind != RecordKind::Tombstone
+                && record.files.iter().all(|file| files.contains(file))
+        });
+        copies.extend(intact.map(|record| (drive.identity().pool, bay.drive_index, record.header)));
+    }
+    Some(copies)
+}
+
+pub(crate) fn alive_tasks() -> usize {
+    Handle::current().metrics().num_alive_tasks()
+}
+
+/// Waits until nothing is left of all the work: no more tasks than at `first`, if that is known.
+pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> Result<(), String> {
+    let deadline = world.net.elapsed() + HEAL_TIMEOUT;
+    // Who has led keeps Raft's tasks for the others until it leads again.
+    let streams = (world.plan.nodes - 1).pow(2);
+    loop {
+        let is_busy = world
+            .serving()
+            .iter()
+            .any(|services| !services.store.locked_keys().is_empty());
+        if !is_busy && baseline.is_none_or(|baseline| alive_tasks() <= baseline + streams) {
+            return Ok(());
+        }
+        if world.net.elapsed() > deadline {
+            return Err(format!(
+                "no rest: {} tasks after {baseline:?}, busy: {is_busy}",
+                alive_tasks()
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether every node says that all is whole which it holds, and the ledger that nothing is under way.
+fn reports_healed(world: &World) -> bool {
+    let is_healthy = world.serving().iter().all(|services| {
+        let state = services.cluster_state.view();
+        services.maintenance.stats().is_heal_complete()
+            && !services.store.is_degraded()
+            && state
+                .assignments
+                .values()
+                .all(|assignment| assignment.in_quorum)
+            && state.buckets.values().all(|bucket| !bucket.deleting)
+            && state.pools.migrations.is_empty()
+    });
+    let is_online = |bay: &Arc<DriveBay>| bay.drive().status() == drive::Status::Online;
+    is_healthy && world.is_fully_serving() && world.all_bays().all(is_online)
+}
+
+/// All that a drive has of the bucket.
+fn drive_contents(world: &World, drive: &MemoryDrive) -> Vec<(RecordKey, RecordHeader)> {
+    let prefix = world.bucket().as_u64().to_be_bytes().to_vec();
+    let scan = Scan {
+        start: prefix.clone(),
+        prefix,
+        delimiter: None,
+        selector: VersionSelector::All,
+        max_records: 10_000,
+    };
+    let page = drive
+        .scan(scan)
+        .now_or_never()
+        .and_then(Result::ok)
+        .unwrap_or_default();
+    let records = page.records.iter().map(|record| {
+        let name =
+            &page.key_bytes[record.record_key.start as usize..record.record_key.end as usize];
+        (RecordKey::from_bytes(name).unwrap(), record.header)
+    });
+    records.collect()
+}
+
+/// Says that of all drives, for those who look for a cause.
+pub(crate) fn log_drive_contents(world: &World) {
+    for bay in world.bays.iter().flatten() {
+        for (record_key, header) in drive_contents(world, &bay.drive()) {
+            tracing::debug!(
+                set = bay.set,
+                place = bay.drive_index,
+                "in the end {}: {}",
+                describe_key(&record_key),
+                describe_header(&header)
+            );
+        }
+    }
+}
+
+/// Whether a drive has an upload or a part that is not over.
+fn has_upload_records(world: &World, drive: &MemoryDrive) -> bool {
+    let mut records = drive_contents(world, drive);
+    records.dedup_by(|older, newer| older.0 == newer.0);
+    records.iter().any(|(record_key, header)| {
+        header.kind == RecordKind::Object && record_key.space() != KeySpace::Objects
+    })
+}
+
+/// Waits until all nodes say that everything is whole: then it is.
+pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
+    let since = world.net.elapsed();
+    while world.net.elapsed() < since + HEAL_TIMEOUT {
+        sleep(Duration::from_secs(1)).await;
+        let Some(services) = world.services(0) else {
+            continue;
+        };
+        let aborted = services.store.abort_uploads(world.bucket(), now()).await;
+        let started = world.net.elapsed();
+        if aborted == Ok(0) && reports_healed(world) {
+            let result = verify_drives(world).await;
+            // What clients gave up may still have been on its way. Whoever orders a change waits so long
+            // for each drive, and only then knows that one lacks it.
+            if result.is_ok() || world.net.last_change_time().max(since) + DRIVE_TIMEOUT < started {
+                return result;
+            }
+        }
+    }
+    Err(describe_unhealed(world).await)
+}
+
+/// Whether every drive has everything, and all of it is good.
+async fn verify_drives(world: &World) -> Result<(), String> {
+    for set in &world.bays {
+        for number in 0..world.plan.keys {
+            // Older rows of a version go when a drive has something else to write.
+            let newest = |bay: &Arc<DriveBay>| {
+                let mut headers: Vec<RecordHeader> = world
+                    .records(&bay.drive(), number)?
+                    .iter()
+                    .map(|record| record.header)
+                    .collect();
+                // Those of the null version have other versions between them.
+                headers.sort_by_key(|header| (header.version, Reverse(header.seq)));
+                headers.dedup_by_key(|header| header.version);
+                Some(headers)
+            };
+            let records: Vec<_> = set.iter().map(newest).collect();
+            if records.iter().any(|other| *other != records[0]) {
+                return Err(format!(
+                    "healed, and drives differ on key {number}: {records:?}"
+                ));
+            }
+        }
+    }
+    for (node, services) in world.serving().iter().enumerate() {
+        let store = &services.store;
+        let scrub = async || {
+            let mut scan = store.heal_scan(HealDepth::Shards, None);
+            while scan.step().await {}
+            scan.stats()
+        };
+        let mut scan_stats = scrub().await;
+        for _ in 0..SCRUBS_MAX {
+            // Damage that nobody met is found by a scrub; else there is nothing left to repair.
+            let repairs = scan_stats.repaired > 0 && !world.plan.faults.corruption;
+            if repairs || scan_stats.is_healed() {
+                break;
+            }
+            // A message may be slower than anybody waits for it.
+            scan_stats = scrub().await;
+        }
+        if !scan_stats.is_healed() {
+            return Err(format!("healed, and node {node} finds {scan_stats:?}"));
+        }
+    }
+    // A part that reached a drive after its upload was swept is the scrub's to find.
+    for bay in world.bays.iter().flatten() {
+        if has_upload_records(world, &bay.drive()) {
+            return Err(format!(
+                "healed, and drive {} keeps something of an upload",
+                bay.drive_index
+            ));
+        }
+        let orphans = bay.drive().orphans();
+        if !orphans.is_empty() {
+            return Err(format!(
+                "healed, and drive {} keeps files that no row lists: {orphans:?}",
+                bay.drive_index
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Why a world is not healed.
+pub(crate) async fn describe_unhealed(world: &World) -> String {
+    let mut report = String::from("it is not healed long after all troubles:");
+    for services in world.serving() {
+        let (state, leader) = (
+            services.cluster_state.view(),
+            services.cluster_state.leader(),
+        );
+        let rebuilding = state
+            .assignments
+            .values()
+            .filter(|assignment| !assignment.in_quorum)
+            .count();
+        let (process, moves) = (services.process, &state.pools.migrations);
+        report += &format!(
+            "\n    {process:?}: led by {leader:?}, {rebuilding} drives join, {moves:?} move"
+        );
+        for number in 0..world.plan.keys {
+            let healed = services
+                .store
+                .heal(world.bucket(), &key(number), HealDepth::Records)
+                .await;
+            if !healed.as_ref().is_ok_and(|healed| healed.clean) {
+                report += &format!("\n        key {number}: {healed:?}");
+            }
+        }
+    }
+    report
+}
+
+/// Reads with each drive away before anything is healed.
+pub(crate) async fn read_while_degraded(
+    world: &Arc<World>,
+    history: &Arc<History>,
+) -> Result<(), String> {
+    let mut rng = Rng::new(world.plan.seed, 6);
+    for _ in 0..world.plan.geometry.drives() {
+        let bays = rng.pick(&world.bays);
+        let bay = rng.pick(&bays);
+        let drive = bay.drive();
+        drive.inject_fault(Fault::Offline);
+        for number in 0..world.plan.keys {
+            let (node, request_timeout) = (rng.below(world.plan.nodes), rng.millis(50, 3_000));
+            if let Some(client) = Client::connect(world, history, node, request_timeout) {
+                client.read(number).await?;
+            }
+        }
+        bay.clear_fault(&drive, Fault::Offline);
+    }
+    Ok(())
+}
+
+/// Reads everything through every node, also with as many drives away as there is parity.
+pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> Result<(), String> {
+    let mut rng = Rng::new(world.plan.seed, 5);
+    for node in 0..world.plan.nodes {
+        let client =
+            Client::connect(world, history, node, REQUEST_TIMEOUT).ok_or("a node is dead")?;
+        for number in 0..world.plan.keys {
+            if client.read(number).await?.is_none() {
+                return Err(format!("node {node} does not say what key {number} is"));
+            }
+            client.list_versions(number).await?;
+        }
+        if !client.read_user().await {
+            return Err(format!("node {node} does not hear of the ledger"));
+        }
+        if !client.list().await? {
+            return Err(format!("node {node} does not list"));
+        }
+    }
+    let (drives, parity) = (world.plan.geometry.drives(), world.plan.geometry.parity());
+    let first = rng.below(drives);
+    let offline = (first..first + parity).map(|drive_index| drive_index % drives);
+    let offline: Vec<MemoryDrive> = offline
+        .map(|drive_index| world.bays[0][drive_index].drive())
+        .collect();
+    offline
+        .iter()
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    // Others hear of it a moment later.
+    sleep(Duration::from_secs(1)).await;
+    let client = Client::connect(world, history, 0, REQUEST_TIMEOUT).ok_or("a node is dead")?;
+    for number in 0..world.plan.keys {
+        client.read(number).await?;
+    }
+    offline
+        .iter()
+        .for_each(|drive| drive.clear_fault(Fault::Offline));
+    Ok(())
+}

@@ -1,0 +1,473 @@
+//! A small world from one seed: nodes with drives, clients, and what goes wrong.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, SNAPSHOT_INTERVAL_ENTRIES, State};
+use drive::{
+    Drive, DriveRecord, Fault, Identity, MemoryDrive, RecordKey, RecordsRequest, VersionSelector,
+};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use store::Versioning;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use types::{BucketId, DeploymentId, DriveId, Geometry, Slot};
+
+use crate::clients::{History, key, run_client};
+use crate::drives::DriveBay;
+use crate::mutants::Mutant;
+use crate::nemesis::{FaultSet, expire_staged_files, inject_faults, move_leases};
+use crate::net::Net;
+use crate::node::{Node, Services, assignment_of};
+use crate::node_loss::{self, LossPlan};
+use crate::rng::Rng;
+use crate::{handles, operators, oracles};
+
+/// No world takes so long, unless something waits for ever.
+const SIMULATED_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// Drives over which a node mirrors the ledger.
+pub(crate) const MIRRORS: usize = 3;
+
+pub(crate) fn deployment() -> DeploymentId {
+    DeploymentId::from_bytes([7; 16])
+}
+
+/// What a world is made of.
+#[derive(Debug, Clone)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) nodes: usize,
+    pub(crate) sets: usize,
+    pub(crate) geometry: Geometry,
+    pub(crate) keys: usize,
+    pub(crate) clients: usize,
+    /// What each client does.
+    pub(crate) ops_per_client: usize,
+    /// The most that it rests in between, in milliseconds.
+    pub(crate) think_max_ms: usize,
+    pub(crate) delay_max_ms: usize,
+    /// Whether nodes take all keys from each other again and again, and most messages may outlast a lease.
+    pub(crate) lease_churn: bool,
+    /// The drive that is damaged or replaced: its set and place. Others may lack what it has.
+    pub(crate) victim: (usize, usize),
+    /// Whether each set is a pool.
+    pub(crate) pools: bool,
+    pub(crate) versioning: Versioning,
+    /// Whether objects are encrypted.
+    pub(crate) encrypted: bool,
+    /// After so many rows drives end a page, whatever they were asked for: few keys show what happens between pages.
+    pub(crate) page_records: usize,
+    /// Whether drives give up staged files while their commits are on the way.
+    pub(crate) expires_staged: bool,
+    /// Whether the victim acknowledges what it then loses, in place of being replaced.
+    pub(crate) loses_writes: bool,
+    /// Whether buckets are made and deleted.
+    pub(crate) buckets: bool,
+    /// Whether one gets versioning while a node hears nothing of the ledger.
+    pub(crate) enables_versioning: bool,
+    /// How often nodes hear who lives.
+    pub(crate) gossip_interval: Duration,
+    /// How long the store may take to hear what its ledger knows, in milliseconds.
+    pub(crate) lag_max_ms: usize,
+    pub(crate) snapshot_every: u64,
+    /// How often upkeep looks for work.
+    pub(crate) poll_interval: Duration,
+    pub(crate) faults: FaultSet,
+    /// If set, this permanent loss replaces the usual clients and faults.
+    pub(crate) loss: Option<LossPlan>,
+    pub(crate) mutant: Option<Mutant>,
+}
+
+impl Plan {
+    /// For what takes several leases of one key within one request. Most have versions: each names the one before it,
+    /// and so shows what its holder knew.
+    pub(crate) fn with_lease_churn(seed: u64) -> Self {
+        let mut rng = Rng::new(seed, 9);
+        let (nodes, data, parity) = rng.pick(&[(3, 1, 2), (3, 1, 2), (3, 1, 2), (4, 2, 2)]);
+        Self {
+            nodes,
+            sets: 1,
+            geometry: Geometry::new(data, parity).unwrap(),
+            victim: (0, rng.below(nodes)),
+            keys: rng.pick(&[1, 2, 3]),
+            clients: 8,
+            ops_per_client: 16,
+            think_max_ms: rng.pick(&[100, 200]),
+            delay_max_ms: rng.pick(&[5, 10]),
+            lease_churn: true,
+            pools: false,
+            versioning: if rng.one_in(4) {
+                Versioning::Off
+            } else {
+                Versioning::Enabled
+            },
+            buckets: false,
+            enables_versioning: false,
+            lag_max_ms: rng.pick(&[5, 50, 200]),
+            poll_interval: rng.millis(10, 200),
+            faults: FaultSet::for_lease_churn(&mut rng),
+            ..Self::new(seed)
+        }
+    }
+
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut rng = Rng::new(seed, 0);
+        // Nodes, data and parity shards.
+        let shapes = [
+            (2, 2, 2),
+            (3, 1, 2),
+            (3, 2, 1),
+            (4, 2, 2),
+            (4, 3, 1),
+            (3, 3, 3),
+        ];
+        let (nodes, data, parity) = rng.pick(&shapes);
+        let sets = 1 + usize::from(rng.one_in(4));
+        Self {
+            seed,
+            nodes,
+            sets,
+            geometry: Geometry::new(data, parity).unwrap(),
+            victim: (rng.below(sets), rng.below(usize::from(data + parity))),
+            keys: rng.pick(&[1, 1, 2, 3, 5]),
+            clients: 2 + rng.below(4),
+            ops_per_client: 10 + rng.below(20),
+            think_max_ms: rng.pick(&[50, 300, 1_000]),
+            delay_max_ms: rng.pick(&[1, 10, 60]),
+            lease_churn: false,
+            pools: sets > 1 && !rng.one_in(3),
+            versioning: if rng.one_in(4) {
+                Versioning::Enabled
+            } else {
+                Versioning::Off
+            },
+            // One in four, and not by chance: the seeds that are noted for mutants keep their worlds.
+            encrypted: matches!(seed % 8, 0 | 7),
+            page_records: if matches!(seed % 8, 5 | 6) {
+                1
+            } else {
+                usize::MAX
+            },
+            // Likewise: no seed that was noted before has one of the remainders of these three.
+            expires_staged: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
+            loses_writes: matches!(seed % 29, 0 | 5 | 13 | 14),
+            enables_versioning: matches!(seed % 31, 2 | 6),
+            buckets: rng.one_in(8),
+            gossip_interval: rng.millis(50, 250),
+            lag_max_ms: rng.pick(&[5, 200, 1_500]),
+            snapshot_every: if rng.one_in(4) {
+                20
+            } else {
+                SNAPSHOT_INTERVAL_ENTRIES
+            },
+            poll_interval: rng.millis(50, 1_000),
+            faults: FaultSet::new(&mut rng),
+            loss: None,
+            mutant: None,
+        }
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) plan: Plan,
+    pub(crate) net: Arc<Net>,
+    /// The drives' places, by set and place.
+    pub(crate) bays: Vec<Vec<Arc<DriveBay>>>,
+    /// Those that hold the ledger, by node.
+    pub(crate) mirrors: Vec<Vec<Arc<DriveBay>>>,
+    /// The state after an entry, as the first node had it that was seen there.
+    pub(crate) states: Mutex<BTreeMap<u64, Arc<State>>>,
+    bucket: OnceLock<BucketId>,
+    nodes: Mutex<Vec<Option<Arc<Node>>>>,
+    /// Counts drives, so that each has a name of its own.
+    drives_created: Mutex<u8>,
+    fault_free: AtomicBool,
+    /// Whether a drive was replaced, and whether a node lost its ledger.
+    pub(crate) drive_replaced: AtomicBool,
+    pub(crate) raft_state_wiped: AtomicBool,
+}
+
+impl World {
+    pub(crate) fn new(plan: Plan) -> Arc<Self> {
+        let net = Net::new(&plan);
+        let world = Self {
+            mirrors: Vec::new(),
+            states: Mutex::default(),
+            bucket: OnceLock::new(),
+            raft_state_wiped: AtomicBool::new(false),
+            nodes: Mutex::new((0..plan.nodes).map(|_| None).collect()),
+            drives_created: Mutex::new(0),
+            fault_free: AtomicBool::new(true),
+            drive_replaced: AtomicBool::new(false),
+            bays: Vec::new(),
+            net,
+            plan,
+        };
+        let drives = world.plan.geometry.drives();
+        let bay = |set, drive_index| {
+            let node = (set + drive_index) % world.plan.nodes;
+            DriveBay::new(node, set, drive_index, world.new_drive(set, drive_index))
+        };
+        let set = |set| {
+            (0..drives)
+                .map(|drive_index| bay(set, drive_index))
+                .collect()
+        };
+        let bays: Vec<Vec<_>> = (0..world.plan.sets).map(set).collect();
+        let mirror = |node| {
+            (0..MIRRORS)
+                .map(|drive_index| {
+                    DriveBay::new(node, 0, drive_index, world.new_drive(0, drive_index))
+                })
+                .collect()
+        };
+        let mirrors = (0..world.plan.nodes).map(mirror).collect();
+        Arc::new(Self {
+            bays,
+            mirrors,
+            ..world
+        })
+    }
+
+    /// Starts all nodes for the first time, and makes the bucket.
+    pub(crate) async fn bootstrap(self: &Arc<Self>) {
+        (0..self.plan.nodes).for_each(|node| self.start(node));
+        self.wait_until(|| self.cluster_state(0).is_some()).await;
+        let cluster_state = self.cluster_state(0).unwrap();
+        let owners = (0..Slot::COUNT).map(|slot| slot % 2);
+        let bootstrap = Command::Bootstrap {
+            deployment: deployment().to_string(),
+            drives: self
+                .bays
+                .iter()
+                .flatten()
+                .map(|bay| assignment_of(&bay.drive()))
+                .collect(),
+            slot_owners: owners.filter(|_| self.plan.pools).collect(),
+        };
+        for command in [bootstrap, operators::create_bucket("bucket")] {
+            cluster_state.propose(command).await.unwrap();
+        }
+        self.bucket
+            .get_or_init(|| cluster_state.view().buckets["bucket"].id());
+        self.wait_until(|| self.is_fully_serving()).await;
+        if self.plan.faults.raft_wipe {
+            // Beside a node that has no vote yet, one that forgets may be the loss of the majority.
+            self.wait_until(|| {
+                self.serving()
+                    .iter()
+                    .all(|services| is_raft_voter(&services.cluster_state))
+            })
+            .await;
+        }
+    }
+
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            sleep(self.plan.gossip_interval).await;
+        }
+    }
+
+    /// The bucket of the keys that clients contend for.
+    pub(crate) fn bucket(&self) -> BucketId {
+        *self.bucket.get().unwrap()
+    }
+
+    pub(crate) fn slot(&self, number: usize) -> Slot {
+        placement::locate(deployment(), self.bucket(), &key(number)).slot
+    }
+
+    /// A drive that was never written to.
+    pub(crate) fn new_drive(&self, set: usize, drive_index: usize) -> MemoryDrive {
+        let number = {
+            let mut drives = self.drives_created.lock();
+            *drives += 1;
+            *drives
+        };
+        let (pool, set) = if self.plan.pools { (set, 0) } else { (0, set) };
+        let identity = Identity {
+            deployment: deployment(),
+            drive: DriveId::from_bytes([number; 16]),
+            pool: u16::try_from(pool).unwrap(),
+            set: u16::try_from(set).unwrap(),
+            drive_index: u8::try_from(drive_index).unwrap(),
+        };
+        let drive = MemoryDrive::new(identity, self.plan.seed ^ u64::from(number));
+        if self.plan.mutant == Some(Mutant::NoSync) {
+            drive.inject_fault(Fault::IgnoreSync);
+        }
+        drive
+    }
+
+    /// Starts a process on a node that has none.
+    pub(crate) fn start(self: &Arc<Self>, node: usize) {
+        self.nodes.lock()[node].get_or_insert_with(|| {
+            let started = Arc::<Node>::default();
+            tokio::spawn(Arc::clone(&started).run(Arc::clone(self), self.net.start(node)));
+            started
+        });
+    }
+
+    /// Kills a node's process, or cuts its power. What its drives had not acknowledged may be lost.
+    pub(crate) fn kill(&self, node: usize) {
+        self.net.kill(node);
+        self.nodes.lock()[node] = None;
+        let node_bays = self.all_bays().filter(|bay| bay.node == node);
+        for bay in node_bays {
+            if self.plan.loses_writes && self.plan.mutant != Some(Mutant::NoSync) {
+                bay.roll_back();
+            }
+            bay.drive().crash();
+        }
+    }
+
+    pub(crate) fn all_bays(&self) -> impl Iterator<Item = &Arc<DriveBay>> {
+        self.bays.iter().chain(&self.mirrors).flatten()
+    }
+
+    pub(crate) fn cluster_state(&self, node: usize) -> Option<Arc<ClusterState>> {
+        self.nodes.lock()[node]
+            .as_ref()?
+            .cluster_state
+            .get()
+            .cloned()
+    }
+
+    pub(crate) fn services(&self, node: usize) -> Option<Arc<Services>> {
+        self.nodes.lock()[node].as_ref()?.services.get().cloned()
+    }
+
+    pub(crate) fn serving(&self) -> Vec<Arc<Services>> {
+        (0..self.plan.nodes)
+            .filter_map(|node| self.services(node))
+            .collect()
+    }
+
+    /// Whether every node serves, and every slot is somebody's.
+    pub(crate) fn is_fully_serving(&self) -> bool {
+        let serving = self.serving();
+        let is_held = |slot| {
+            serving
+                .iter()
+                .any(|services| services.store.holds_lease(slot))
+        };
+        serving.len() == self.plan.nodes && (0..Slot::COUNT).map(Slot::new).all(is_held)
+    }
+
+    /// Whether troubles have not begun, or are over.
+    pub(crate) fn is_fault_free(&self) -> bool {
+        self.fault_free.load(Ordering::Relaxed)
+    }
+
+    /// What a drive has of a key, if it says so at once.
+    pub(crate) fn records(&self, drive: &MemoryDrive, number: usize) -> Option<Vec<DriveRecord>> {
+        let request = RecordsRequest {
+            raise_fence: None,
+            slot: self.slot(number),
+            record_key: Arc::new(RecordKey::object(self.bucket(), &key(number))),
+            selector: VersionSelector::All,
+        };
+        Some(drive.read_records(request).now_or_never()?.ok()?.to_vec())
+    }
+}
+
+/// Whether a node has a vote, as it tells whoever meets it.
+pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
+    let response = cluster_state
+        .handle_request(0, b"\"Meet\"\0\0".to_vec())
+        .now_or_never();
+    String::from_utf8_lossy(&response.unwrap().unwrap()).contains(r#""votes":true"#)
+}
+
+/// Lets a world run its course. Says in short what happened, or what went wrong.
+pub(crate) async fn run(plan: Plan) -> Result<String, String> {
+    if let Some(Mutant::Disabled(rule)) = plan.mutant {
+        quorum::disable_rule(rule);
+    }
+    crypto::detect_nonce_reuse();
+    let world = World::new(plan);
+    let result = match world.plan.loss {
+        Some(loss) => timeout(SIMULATED_TIME_MAX, Box::pin(node_loss::run(&world, loss))).await,
+        None => timeout(SIMULATED_TIME_MAX, run_phases(&world)).await,
+    };
+    oracles::log_drive_contents(&world);
+    world.net.check_violations()?;
+    result.map_err(|_| "it never ends")??;
+    let trace = world.net.trace();
+    // The world and its nodes hold each other.
+    (0..world.plan.nodes).for_each(|node| world.kill(node));
+    Ok(trace)
+}
+
+async fn run_phases(world: &Arc<World>) -> Result<(), String> {
+    let (plan, history) = (&world.plan, &Arc::new(History::new(world.plan.keys)));
+    let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
+    world.bootstrap().await;
+    for number in 0..plan.keys {
+        tokio::spawn(oracles::monitor_copies(Arc::clone(world), number));
+    }
+    let tasks = oracles::alive_tasks();
+    world.fault_free.store(false, Ordering::Relaxed);
+    let (mut clients, mut nemesis) = (JoinSet::new(), JoinSet::new());
+    for client in 0..plan.clients {
+        clients.spawn(run_client(
+            Arc::clone(world),
+            Arc::clone(history),
+            rng(10 + client),
+        ));
+    }
+    for operator in 0..if plan.buckets { 4 } else { 1 } {
+        clients.spawn(operators::run_operator(
+            Arc::clone(world),
+            Arc::clone(history),
+            rng(20 + operator),
+        ));
+    }
+    if plan.enables_versioning {
+        let (world, history) = (Arc::clone(world), Arc::clone(history));
+        clients.spawn(operators::check_versioning_with_stale_node(
+            world,
+            history,
+            rng(30),
+        ));
+    }
+    nemesis.spawn(move_leases(Arc::clone(world), rng(2)));
+    for stream in [4, 7] {
+        nemesis.spawn(inject_faults(Arc::clone(world), rng(stream)));
+    }
+    if plan.expires_staged {
+        nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
+    }
+    // Clients that are held up for long finish in peace.
+    let fault_period = sleep(Duration::from_millis(
+        (5_000 + plan.ops_per_client * plan.think_max_ms) as u64,
+    ));
+    let mut work = async || {
+        while let Some(result) = clients.join_next().await {
+            result.unwrap()?;
+        }
+        Ok::<(), String>(())
+    };
+    tokio::select! {
+        result = work() => result?,
+        () = fault_period => {}
+    }
+    nemesis.shutdown().await;
+    world.clear_faults();
+    world.fault_free.store(true, Ordering::Relaxed);
+    work().await?;
+    // An operator may have begun that with the last of his acts.
+    (0..plan.nodes).for_each(|node| world.net.block_raft(node, Duration::ZERO));
+    oracles::read_while_degraded(world, history).await?;
+    oracles::check_healed(world).await?;
+    // Tasks of the dead may wait for ever, but further work must not add to them.
+    oracles::check_quiescent(world, (!world.net.has_restarts()).then_some(tasks)).await?;
+    let tasks = oracles::alive_tasks();
+    oracles::final_reads(world, history).await?;
+    history.check_linearizable()?;
+    oracles::check_quiescent(world, Some(tasks)).await?;
+    handles::check_all_closed(&world.net).await
+}

@@ -1,0 +1,133 @@
+//! Judges by heartbeats who is alive.
+//!
+//! Time is counted in beats of this process, not read from a clock: while the process does not run,
+//! nobody is silent. So a stall here makes nobody look dead.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::{NodeId, StartId};
+
+/// A process is dead after so many beats without news of it.
+pub(crate) const MISSED_TICKS_MAX: u32 = 10;
+
+#[derive(Debug, Clone, Copy)]
+struct ProcessState {
+    heartbeat: u64,
+    /// Beats since the heartbeat rose. `None` if it never did: then it may be one of a dead process
+    /// that others still tell of.
+    missed_ticks: Option<u32>,
+    /// Counts the processes in the order in which they were heard of.
+    discovery_order: u64,
+}
+
+/// The processes that are told of, and since when they are silent.
+#[derive(Debug, Default)]
+pub(crate) struct FailureDetector {
+    states: BTreeMap<(NodeId, StartId), ProcessState>,
+    discovered: u64,
+}
+
+impl FailureDetector {
+    /// One beat later, with all heartbeats as they are known now. Processes that are missing are
+    /// forgotten.
+    pub(crate) fn tick(&mut self, heartbeats: &BTreeMap<(NodeId, StartId), u64>) {
+        self.states
+            .retain(|process, _| heartbeats.contains_key(process));
+        for (process, heartbeat) in heartbeats {
+            let next = self.discovered + 1;
+            let state = self.states.entry(*process).or_insert_with(|| {
+                self.discovered = next;
+                ProcessState {
+                    heartbeat: *heartbeat,
+                    missed_ticks: None,
+                    discovery_order: next,
+                }
+            });
+            if *heartbeat > state.heartbeat {
+                state.heartbeat = *heartbeat;
+                state.missed_ticks = Some(0);
+            } else {
+                state.missed_ticks = state.missed_ticks.map(|ticks| ticks.saturating_add(1));
+            }
+        }
+    }
+
+    /// The process that each node was last, and whether it is alive. When a node was started again,
+    /// that is the one with the latest news, and of two with news the one that was heard of later.
+    pub(crate) fn current_processes(&self) -> BTreeMap<NodeId, (StartId, bool)> {
+        let nodes: BTreeSet<NodeId> = self.states.keys().map(|(node, _)| *node).collect();
+        let last = |node: NodeId| {
+            let incarnations = (node, StartId::new(0))..=(node, StartId::new(u64::MAX));
+            let rank = |state: &ProcessState| {
+                (
+                    state.missed_ticks.unwrap_or(u32::MAX),
+                    Reverse(state.discovery_order),
+                )
+            };
+            let last = self
+                .states
+                .range(incarnations)
+                .min_by_key(|(_, state)| rank(state));
+            last.map(|((_, incarnation), state)| (node, (*incarnation, is_alive(state))))
+        };
+        nodes.into_iter().filter_map(last).collect()
+    }
+}
+
+fn is_alive(state: &ProcessState) -> bool {
+    state
+        .missed_ticks
+        .is_some_and(|ticks| ticks < MISSED_TICKS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One beat with the heartbeats of some starts of node 1, and what it says of the node.
+    fn tick(detector: &mut FailureDetector, incarnations: &[(u64, u64)]) -> Option<(u64, bool)> {
+        let process = |incarnation| (NodeId::new(1), StartId::new(incarnation));
+        let heartbeats = incarnations
+            .iter()
+            .map(|(incarnation, heartbeat)| (process(*incarnation), *heartbeat));
+        detector.tick(&heartbeats.collect());
+        let (incarnation, alive) = *detector.current_processes().get(&NodeId::new(1))?;
+        Some((incarnation.as_u64(), alive))
+    }
+
+    #[test]
+    fn node_is_alive_while_heartbeat_advances() {
+        let mut detector = FailureDetector::default();
+        assert_eq!(
+            tick(&mut detector, &[(5, 100)]),
+            Some((5, false)),
+            "hearsay"
+        );
+        assert_eq!(tick(&mut detector, &[(5, 101)]), Some((5, true)));
+        for _ in 1..MISSED_TICKS_MAX {
+            assert_eq!(tick(&mut detector, &[(5, 101)]), Some((5, true)));
+        }
+        assert_eq!(tick(&mut detector, &[(5, 101)]), Some((5, false)));
+        assert_eq!(tick(&mut detector, &[(5, 102)]), Some((5, true)));
+        assert_eq!(tick(&mut detector, &[]), None);
+    }
+
+    #[test]
+    fn restarted_process_replaces_old_one_immediately() {
+        let mut detector = FailureDetector::default();
+        tick(&mut detector, &[(9, 100)]);
+        assert_eq!(tick(&mut detector, &[(9, 101)]), Some((9, true)));
+        assert_eq!(tick(&mut detector, &[(2, 1), (9, 102)]), Some((9, true)));
+        assert_eq!(
+            tick(&mut detector, &[(2, 2), (9, 103)]),
+            Some((2, true)),
+            "late news of the old"
+        );
+        assert_eq!(tick(&mut detector, &[(2, 3), (9, 103)]), Some((2, true)));
+        for _ in 0..MISSED_TICKS_MAX {
+            tick(&mut detector, &[(2, 3), (9, 103)]);
+        }
+        assert_eq!(tick(&mut detector, &[(2, 3), (9, 103)]), Some((2, false)));
+    }
+}

@@ -1,0 +1,197 @@
+//! Which process gets which slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::{NodeId, Slot, StartId};
+
+/// A process that may hold slots: a node, and which start of it.
+pub type LeaseholderId = (NodeId, StartId);
+
+/// What to grant so that every slot has a living holder, and the numbers of slots that the living
+/// hold differ by one at most. As few slots as possible change hands, because each that does is
+/// read anew from the drives at its first touch.
+///
+/// `held` says by slot number who holds it now; what it does not reach, nobody holds. Each holder
+/// and each slot is named at most once, both in order. Nothing to grant gives an empty answer, and
+/// so does a cluster without any living process.
+pub fn balance_leases(
+    current: &[Option<LeaseholderId>],
+    live: &[LeaseholderId],
+) -> Vec<(LeaseholderId, Vec<Slot>)> {
+    let live: BTreeSet<LeaseholderId> = live.iter().copied().collect();
+    if live.is_empty() {
+        return Vec::new();
+    }
+    let mut slots: BTreeMap<LeaseholderId, Vec<Slot>> =
+        live.iter().map(|owner| (*owner, Vec::new())).collect();
+    let mut free = Vec::new();
+    for slot in (0..Slot::COUNT).map(Slot::new) {
+        let owner = current.get(slot.index()).copied().flatten();
+        match owner.and_then(|owner| slots.get_mut(&owner)) {
+            Some(owned) => owned.push(slot),
+            None => free.push(slot),
+        }
+    }
+    let shares = target_counts(&slots);
+    for (owner, share) in &shares {
+        let owned = slots.entry(*owner).or_default();
+        free.extend(owned.split_off(owned.len().min(*share)));
+    }
+    free.sort_unstable();
+    let mut free = free.into_iter();
+    let grants = shares.into_iter().map(|(owner, share)| {
+        let missing = share - slots.get(&owner).map_or(0, Vec::len);
+        (owner, free.by_ref().take(missing).collect())
+    });
+    grants
+        .filter(|(_, slots): &(_, Vec<_>)| !slots.is_empty())
+        .collect()
+}
+
+/// How many slots each is to have. What does not divide evenly stays with those that hold most.
+fn target_counts(slots: &BTreeMap<LeaseholderId, Vec<Slot>>) -> BTreeMap<LeaseholderId, usize> {
+    let (all, process_count) = (usize::from(Slot::COUNT), slots.len());
+    let mut by_count: Vec<_> = slots
+        .iter()
+        .map(|(owner, owned)| (owned.len(), *owner))
+        .collect();
+    by_count.sort_unstable_by_key(|(count, owner)| (std::cmp::Reverse(*count), *owner));
+    let ranked = by_count.into_iter().enumerate();
+    let share = |(rank, (_, owner))| {
+        (
+            owner,
+            all / process_count + usize::from(rank < all % process_count),
+        )
+    };
+    ranked.map(share).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
+
+    fn process(node: u64) -> LeaseholderId {
+        (NodeId::new(node), StartId::new(node * 100))
+    }
+
+    fn processes(count: u64) -> Vec<LeaseholderId> {
+        (1..=count).map(process).collect()
+    }
+
+    /// Who holds what once the grants are done.
+    fn apply_grants(
+        current: &[Option<LeaseholderId>],
+        live: &[LeaseholderId],
+    ) -> Vec<Option<LeaseholderId>> {
+        let mut after = current.to_vec();
+        after.resize(usize::from(Slot::COUNT), None);
+        for (owner, slots) in balance_leases(current, live) {
+            for slot in slots {
+                assert_ne!(after[slot.index()], Some(owner), "it has that slot already");
+                after[slot.index()] = Some(owner);
+            }
+        }
+        after
+    }
+
+    fn counts(current: &[Option<LeaseholderId>], live: &[LeaseholderId]) -> Vec<usize> {
+        let count = |owner| {
+            current
+                .iter()
+                .filter(|current| **current == Some(owner))
+                .count()
+        };
+        live.iter().map(|owner| count(*owner)).collect()
+    }
+
+    fn moved(before: &[Option<LeaseholderId>], after: &[Option<LeaseholderId>]) -> usize {
+        let pairs = before.iter().zip(after);
+        pairs.filter(|(before, after)| before != after).count()
+    }
+
+    #[test]
+    fn single_process_gets_all_slots() {
+        let grants = balance_leases(&[], &processes(1));
+        assert_eq!(grants.len(), 1);
+        assert_eq!(grants[0].0, process(1));
+        assert_eq!(
+            grants[0].1,
+            (0..Slot::COUNT).map(Slot::new).collect::<Vec<_>>()
+        );
+    }
+
+    #[test]
+    fn no_grants_without_live_processes() {
+        assert!(balance_leases(&[Some(process(1))], &[]).is_empty());
+    }
+
+    #[test]
+    fn moves_only_slots_of_dead_process() {
+        let before = apply_grants(&[], &processes(4));
+        assert_eq!(counts(&before, &processes(4)), [256; 4]);
+        let after = apply_grants(&before, &processes(3));
+        assert_eq!(moved(&before, &after), 256);
+        assert_eq!(counts(&after, &processes(3)), [342, 341, 341]);
+    }
+
+    #[test]
+    fn restarted_node_needs_new_grants() {
+        let before = apply_grants(&[], &processes(2));
+        let restarted = [process(1), (NodeId::new(2), StartId::new(7))];
+        let after = apply_grants(&before, &restarted);
+        assert_eq!(moved(&before, &after), 512);
+        assert_eq!(counts(&after, &restarted), [512, 512]);
+    }
+
+    #[test]
+    fn new_process_takes_only_its_share() {
+        let before = apply_grants(&[], &processes(3));
+        let after = apply_grants(&before, &processes(4));
+        assert_eq!(moved(&before, &after), 256);
+        assert_eq!(counts(&after, &processes(4)), [256; 4]);
+    }
+
+    /// The most slots that can stay where they are, by trying all ways to say who gets one more.
+    fn max_unmoved(counts: &[usize]) -> usize {
+        let (all, live) = (usize::from(Slot::COUNT), counts.len());
+        let choices = (0u32..1 << live).filter(|more| more.count_ones() as usize == all % live);
+        let stay = |more: u32| {
+            let share = |at: usize| all / live + usize::from(more & (1 << at) != 0);
+            let kept = counts
+                .iter()
+                .enumerate()
+                .map(|(at, count)| share(at).min(*count));
+            kept.sum::<usize>()
+        };
+        choices.map(stay).max().expect("there is always a way")
+    }
+
+    proptest! {
+        #[test]
+        fn balances_with_minimum_moves(
+            weights in proptest::collection::vec(0u8..9, 1..9),
+            picks in proptest::collection::vec(any::<u16>(), 0..=usize::from(Slot::COUNT)),
+            alive in 1u32..256,
+        ) {
+            // Holders by weight, so that some have far more than others; weight 0 is nobody.
+            let pool: Vec<Option<LeaseholderId>> = (1..).zip(&weights).flat_map(|(node, weight)| {
+                let owner = (*weight > 0).then(|| process(node));
+                std::iter::repeat_n(owner, usize::from(*weight).max(1))
+            }).collect();
+            let current: Vec<_> = picks.iter().map(|pick| pool[usize::from(*pick) % pool.len()]).collect();
+            let live: Vec<_> = (1..=8).filter(|node| alive & (1 << (node - 1)) != 0).map(process).collect();
+
+            let after = apply_grants(&current, &live);
+            let have = counts(&after, &live);
+            prop_assert_eq!(have.iter().sum::<usize>(), usize::from(Slot::COUNT));
+            prop_assert!(have.iter().max().unwrap() - have.iter().min().unwrap() <= 1);
+            let stayed = after.iter().zip(&current).filter(|(after, current)| after == current).count();
+            prop_assert_eq!(stayed, max_unmoved(&counts(&current, &live)));
+
+            prop_assert!(balance_leases(&after, &live).is_empty(), "what is even stays as it is");
+            let reordered: Vec<_> = live.iter().rev().chain(&live).copied().collect();
+            prop_assert_eq!(balance_leases(&current, &reordered), balance_leases(&current, &live));
+        }
+    }
+}

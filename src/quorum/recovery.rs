@@ -1,0 +1,623 @@
+//! Rule 3: what the first touch of a register in an epoch decides.
+
+use types::{RecordHeader, SequenceNumber};
+
+use crate::drive_mask::DriveMask;
+use crate::history::{
+    Candidate, CommitState, DecidedRecord, History, candidates, classify, mutually_exclusive,
+};
+use crate::mutants::{ProtocolRule, is_rule_disabled};
+use crate::responses::{MergedRecord, QuorumResponses, VersionSelector};
+use crate::write_policy::is_write_quorum;
+
+/// What to do after a raise-and-read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecoveryDecision {
+    /// All that was asked is decided.
+    Decided(History),
+    /// Rule 3b. Commit this row again **with the next order of the holder's own lease** (unless
+    /// its order is of that lease already), all else the same (birth, `prev`, data), under the new
+    /// fence, until W drives have it; then ask and decide again. Under its old order it would stay
+    /// older than what a holder in between ordered after it had proven the row void, and both
+    /// could be shown (way 14). The client that wrote it may have heard of no success.
+    Recommit {
+        /// The row, with the order it has.
+        header: RecordHeader,
+        /// Who has it: at least its finish quorum.
+        sources: DriveMask,
+    },
+    /// More answers are needed. If none are to come: 503.
+    Wait,
+    /// Ask again for [`Want::All`]: drives stopped at a version that turned out to be deleted, or
+    /// a version is open that others may exclude.
+    ReadAllVersions,
+    /// Two rows carry this order: an alarm, and 503 (rule 6).
+    Conflict(SequenceNumber),
+}
+
+/// Decides a register from the answers to one raise-and-read under the holder's fence, with
+/// `want` as it was asked of the drives. No commit of this holder on the register may be in
+/// flight (rule 4): its late messages would make a void row whole (ways 10 and 11).
+pub fn decide_recovery(responses: &QuorumResponses, selector: VersionSelector) -> RecoveryDecision {
+    decide_recovery_excluding(responses, selector, &[])
+}
+
+/// The same, where rows of these orders cannot be finished: as many shards were seen as that takes, and
+/// too few of them are good. It is as if they had not been seen: one that was never committed is void, and
+/// until that is proven more answers are needed.
+pub fn decide_recovery_excluding(
+    responses: &QuorumResponses,
+    selector: VersionSelector,
+    unreadable: &[SequenceNumber],
+) -> RecoveryDecision {
+    let can_recommit = |record: &MergedRecord| {
+        record.drives.len() >= record.header.recommit_quorum()
+            && !unreadable.contains(&record.header.seq)
+    };
+    decide(responses, selector, &can_recommit)
+}
+
+/// Returns the record for which [`first_touch_without`] waits, given responses to [`Want::All`].
+pub(crate) fn blocking_record(
+    responses: &QuorumResponses,
+    unreadable: &[SequenceNumber],
+) -> Option<RecordHeader> {
+    let is_undecided = |record: &MergedRecord| {
+        record.drives.len() >= record.header.recommit_quorum()
+            && !unreadable.contains(&record.header.seq)
+            || !never_committed(responses, VersionSelector::All, record)
+    };
+    match decide(responses, VersionSelector::All, &is_undecided) {
+        RecoveryDecision::Recommit { header, .. } => Some(header),
+        _ => None,
+    }
+}
+
+fn decide(
+    responses: &QuorumResponses,
+    selector: VersionSelector,
+    can_recommit: &dyn Fn(&MergedRecord) -> bool,
+) -> RecoveryDecision {
+    if !responses.has_quorum() {
+        return RecoveryDecision::Wait;
+    }
+    let records = match responses.merge(selector) {
+        Ok(records) => records,
+        Err(seq) => return RecoveryDecision::Conflict(seq),
+    };
+    let mut states = classify(&records);
+    for (record, state) in records.iter().zip(&mut states) {
+        if *state == CommitState::Undecided
+            && !can_recommit(record)
+            && never_committed(responses, selector, record)
+        {
+            *state = CommitState::Void;
+        }
+    }
+    let mut versions = Vec::new();
+    let mut oldest = SequenceNumber::ZERO;
+    for candidate in candidates(&records, &states) {
+        let Some(record) = records.get(candidate.newest) else {
+            continue;
+        };
+        if candidate.state == CommitState::Undecided {
+            let blocking = newest_conflicting(&records, &states, record);
+            return resolve_undecided(
+                responses,
+                selector,
+                blocking,
+                &candidate,
+                can_recommit(blocking),
+            );
+        }
+        let version = DecidedRecord::from(record);
+        versions.push(version);
+        if selector == VersionSelector::Current && !version.is_tombstone() {
+            oldest = version.header.created_seq;
+            break;
+        }
+    }
+    if responses.voters_covering(selector, oldest).len() < responses.read_quorum() {
+        return RecoveryDecision::ReadAllVersions;
+    }
+    let in_state = |state: CommitState| {
+        let states = states.iter().zip(&records);
+        states
+            .filter(move |(actual, _)| **actual == state)
+            .map(|(_, record)| record)
+    };
+    let not_superseded = |record: &&MergedRecord| {
+        let newer = |version: &DecidedRecord| {
+            version.header.version == record.header.version
+                && version.header.seq > record.header.seq
+        };
+        !versions.iter().any(newer)
+    };
+    let void = in_state(CommitState::Void)
+        .filter(not_superseded)
+        .map(|record| record.header)
+        .collect();
+    let newest_created = in_state(CommitState::Committed)
+        .map(|record| record.header.created_seq)
+        .max();
+    let prev = matches!(selector, VersionSelector::Current | VersionSelector::All)
+        .then_some(newest_created.unwrap_or(SequenceNumber::ZERO));
+    RecoveryDecision::Decided(History {
+        versions,
+        void,
+        presumed: Vec::new(),
+        prev,
+    })
+}
+
+/// Rule 3c: even with every drive that did not deny it, there are fewer than W copies. Where
+/// the shards seen do to finish the row, it is finished instead (rule 3b).
+fn never_committed(
+    responses: &QuorumResponses,
+    selector: VersionSelector,
+    record: &MergedRecord,
+) -> bool {
+    let lacking = responses
+        .voters_covering(selector, record.header.created_seq)
+        .without(record.drives);
+    let possible = DriveMask::all(responses.drives()).without(lacking);
+    !is_write_quorum(&record.header, possible) || is_rule_disabled(ProtocolRule::RollbackNeedsProof)
+}
+
+/// The newest of the open rows that exclude this one, or itself: newer orders are decided first.
+fn newest_conflicting<'a>(
+    records: &'a [MergedRecord],
+    states: &[CommitState],
+    record: &'a MergedRecord,
+) -> &'a MergedRecord {
+    let undecided = states
+        .iter()
+        .zip(records)
+        .filter(|(state, _)| **state == CommitState::Undecided);
+    let conflicting = undecided
+        .map(|(_, other)| other)
+        .filter(|other| mutually_exclusive(&other.header, &record.header));
+    conflicting
+        .chain([record])
+        .max_by_key(|record| record.header.seq)
+        .unwrap_or(record)
+}
+
+/// What to do about a row that is neither committed nor void.
+fn resolve_undecided(
+    responses: &QuorumResponses,
+    selector: VersionSelector,
+    record: &MergedRecord,
+    candidate: &Candidate,
+    can_recommit: bool,
+) -> RecoveryDecision {
+    let covering = responses.voters_covering(
+        selector,
+        record.header.created_seq.min(candidate.created_seq),
+    );
+    let truncated = responses.voters().without(covering).without(record.drives);
+    // Alone, a version cannot show what excludes it. An older row of it proves nothing: it may be of another birth, or collected.
+    let single_version = matches!(
+        selector,
+        VersionSelector::CreatedAt(_) | VersionSelector::Null
+    );
+    if single_version {
+        RecoveryDecision::ReadAllVersions
+    } else if can_recommit {
+        RecoveryDecision::Recommit {
+            header: record.header,
+            sources: record.drives,
+        }
+    } else if truncated.is_empty() {
+        RecoveryDecision::Wait
+    } else {
+        RecoveryDecision::ReadAllVersions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::responses::ReplicaRecord;
+    use crate::testing::{
+        deleted, marked, marker, null, seq_at, unmarked, updated, versioned, votes,
+    };
+
+    fn recover(per_drive: &[Option<&[ReplicaRecord]>]) -> RecoveryDecision {
+        decide_recovery(&votes(per_drive), VersionSelector::Current)
+    }
+
+    fn history(decision: RecoveryDecision) -> History {
+        match decision {
+            RecoveryDecision::Decided(history) => history,
+            other => panic!("undecided: {other:?}"),
+        }
+    }
+
+    fn recommit(header: RecordHeader, sources: &[usize]) -> RecoveryDecision {
+        RecoveryDecision::Recommit {
+            header,
+            sources: sources.iter().copied().collect(),
+        }
+    }
+
+    #[test]
+    fn absence_requires_read_quorum() {
+        assert_eq!(
+            recover(&[Some(&[]), None, None, None]),
+            RecoveryDecision::Wait
+        );
+        let mut responses = votes(&[Some(&[]), None, None, None]);
+        responses.add_rebuilding(1, Vec::new());
+        responses.add_failure(2);
+        responses.add_failure(3);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::Current),
+            RecoveryDecision::Wait,
+            "way 5: an empty drive"
+        );
+        let absent = history(recover(&[Some(&[]), Some(&[]), None, None]));
+        assert_eq!(
+            (absent.current(), absent.prev()),
+            (None, Some(SequenceNumber::ZERO))
+        );
+    }
+
+    #[test]
+    fn record_is_adopted_recommitted_skipped_or_awaited() {
+        let (old, new) = (null(2, 2).at(1), null(2, 2).at(2));
+        let (o, n, no) = ([marked(old)], [unmarked(new)], [unmarked(new), marked(old)]);
+        let s = [marked(new)];
+        // Rule 3a: settled anywhere, or on W = 3.
+        for per_drive in [
+            [Some(s.as_slice()), Some(&o), None, None],
+            [Some(&n), Some(&no), Some(&n), None],
+            [Some(&o), Some(&s), Some(&o), Some(&o)],
+        ] {
+            let found = history(recover(&per_drive));
+            assert_eq!(found.current().unwrap().header, new, "{per_drive:?}");
+            assert_eq!(found.prev(), Some(seq_at(2)));
+        }
+        // Rule 3b: k = 2 shards.
+        assert_eq!(
+            recover(&[Some(&n), Some(&no), None, None]),
+            recommit(new, &[0, 1])
+        );
+        assert_eq!(
+            recover(&[Some(&n), Some(&o), Some(&o), Some(&n)]),
+            recommit(new, &[0, 3])
+        );
+        // Rule 3c: one copy, and two drives deny it.
+        let skipped = history(recover(&[Some(&no), Some(&o), Some(&o), None]));
+        assert_eq!(skipped.current().unwrap().header, old);
+        assert_eq!((skipped.void, skipped.prev), (vec![new], Some(seq_at(1))));
+        // Rule 3d.
+        assert_eq!(
+            recover(&[Some(&no), Some(&o), None, None]),
+            RecoveryDecision::Wait
+        );
+    }
+
+    #[test]
+    fn prev_confirms_only_record_that_created_a_version() {
+        let (first, next) = (versioned(2, 2).after(1, 0), versioned(2, 2).after(3, 2));
+        let interrupted = RecordHeader {
+            seq: seq_at(2),
+            ..first
+        };
+        let all = [marked(next), marked(first)];
+        let one = [marked(next), unmarked(interrupted), marked(first)];
+        let responses = votes(&[Some(&one), Some(&all), Some(&all), Some(&all)]);
+        assert_eq!(
+            history(decide_recovery(&responses, VersionSelector::All)).void,
+            [interrupted]
+        );
+    }
+
+    #[test]
+    fn rebuilding_drive_counts_for_presence_but_not_absence() {
+        let header = null(2, 2).at(2);
+        let mut responses = votes(&[
+            Some(&[unmarked(header)]),
+            Some(&[unmarked(header)]),
+            None,
+            None,
+        ]);
+        responses.add_rebuilding(2, vec![unmarked(header)]);
+        assert_eq!(
+            history(decide_recovery(&responses, VersionSelector::Null)).versions[0]
+                .drives
+                .len(),
+            3
+        );
+        let mut responses = votes(&[Some(&[unmarked(header)]), Some(&[]), None, None]);
+        responses.add_rebuilding(2, Vec::new());
+        responses.add_failure(3);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::Current),
+            RecoveryDecision::Wait
+        );
+        responses.add_vote(2, Vec::new());
+        assert_eq!(
+            history(decide_recovery(&responses, VersionSelector::Current)).void,
+            [header]
+        );
+    }
+
+    #[test]
+    fn counterexample_16_rebuilding_drive_does_not_resurrect_version() {
+        // Deleted and collected; one drive has lost that, and knows the version that followed.
+        let removed = versioned(1, 2).after(3, 1);
+        let next = versioned(1, 2).after(5, 3);
+        let voters = [marked(next)];
+        for record in [unmarked(removed), marked(removed)] {
+            let mut responses = votes(&[Some(&voters), Some(&voters), None]);
+            responses.add_rebuilding(2, vec![marked(next), record]);
+            let found = history(decide_recovery(&responses, VersionSelector::All));
+            assert_eq!((found.versions.len(), &found.void), (1, &vec![removed]));
+            let stale = crate::discardable_records(&responses, &found);
+            assert_eq!(stale.len(), 1, "before it votes");
+            assert_eq!(stale[0].records, [(removed.created_seq, removed.seq)]);
+            // One vote is not enough to deny it.
+            let mut responses = votes(&[Some(&[]), None, None]);
+            responses.add_rebuilding(2, vec![record]);
+            assert_eq!(
+                decide_recovery(&responses, VersionSelector::All),
+                RecoveryDecision::Wait
+            );
+        }
+    }
+
+    #[test]
+    fn unreadable_record_is_void_only_if_never_committed() {
+        let (old, new) = (null(3, 1).at(1), null(3, 1).at(2));
+        let (o, no) = ([marked(old)], [unmarked(new), marked(old)]);
+        let per_drive = [
+            Some(no.as_slice()),
+            Some(&no),
+            Some(&no),
+            Some(o.as_slice()),
+        ];
+        let responses = votes(&per_drive);
+        let expected = recommit(new, &[0, 1, 2]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::Current),
+            expected
+        );
+        let recover_unreadable =
+            |responses| decide_recovery_excluding(responses, VersionSelector::Current, &[new.seq]);
+        let found = history(recover_unreadable(&responses));
+        assert_eq!(
+            (found.current().unwrap().header, found.void),
+            (old, vec![new])
+        );
+        let mut with_failure = votes(&per_drive);
+        with_failure.add_failure(3);
+        assert_eq!(
+            recover_unreadable(&with_failure),
+            RecoveryDecision::Wait,
+            "the fourth may have it, and its client an answer"
+        );
+    }
+
+    #[test]
+    fn counterexample_1_fences_and_reads_same_drives() {
+        // A's P reaches d1 before B raises it. B reads where it raised, d0 and d1, so it sees P.
+        let write = null(1, 2).at(1);
+        assert_eq!(
+            recover(&[Some(&[]), Some(&[unmarked(write)]), None]),
+            recommit(write, &[1])
+        );
+    }
+
+    #[test]
+    fn counterexample_2_no_rollback_on_fewer_than_k_shards() {
+        let write = null(2, 3).at(1);
+        let has = [unmarked(write)];
+        let short = recover(&[Some(&has), None, None, Some(&[]), Some(&[])]);
+        assert_eq!(short, RecoveryDecision::Wait, "d1 and d2 may have it");
+        let full = recover(&[Some(&has), Some(&has), Some(&has), Some(&[]), Some(&[])]);
+        assert_eq!(history(full).current().unwrap().header, write);
+        let void = recover(&[Some(&has), None, Some(&[]), Some(&[]), Some(&[])]);
+        assert_eq!(history(void).void, [write], "three deny it");
+    }
+
+    #[test]
+    fn counterexample_3_falls_back_to_retained_record() {
+        let (old, new) = (null(3, 2).at(1), null(3, 2).at(2));
+        let both = [unmarked(new), unmarked(old)];
+        let kept = recover(&[
+            Some(&both),
+            Some(&both),
+            Some(&[unmarked(old)]),
+            Some(&[unmarked(old)]),
+            Some(&[]),
+        ]);
+        assert_eq!(history(kept).current().unwrap().header, old);
+    }
+
+    #[test]
+    fn all_drives_must_respond_without_parity() {
+        let write = null(4, 0).at(1);
+        let has = [unmarked(write)];
+        assert_eq!(
+            recover(&[Some(&has), Some(&has), Some(&has), None]),
+            RecoveryDecision::Wait
+        );
+        let void = history(recover(&[Some(&has), Some(&has), Some(&has), Some(&[])]));
+        assert_eq!(void.void, [write]);
+    }
+
+    #[test]
+    fn recommits_markers_and_tombstones_from_one_copy() {
+        for record in [marker(versioned(2, 2).at(3)), deleted(null(2, 2).at(1), 3)] {
+            assert_eq!(
+                recover(&[Some(&[unmarked(record)]), Some(&[]), None, None]),
+                recommit(record, &[0])
+            );
+        }
+        let record = marker(versioned(2, 2).at(3));
+        let settled_row = [marked(record)];
+        let current = history(recover(&[
+            Some(&settled_row),
+            Some(&settled_row),
+            None,
+            None,
+        ]));
+        assert_eq!(
+            current.current().unwrap().header,
+            record,
+            "a marker is current"
+        );
+    }
+
+    #[test]
+    fn void_version_does_not_reappear_in_history() {
+        let first = versioned(1, 2).at(1);
+        let void = versioned(1, 2).after(5, 1);
+        let last = versioned(1, 2).after(9, 1);
+        let all = [marked(last), marked(first)];
+        // The drive that has the voided one was away when it was voided.
+        let found = decide_recovery(
+            &votes(&[Some(&[unmarked(void)]), Some(&all), None]),
+            VersionSelector::All,
+        );
+        let found = history(found);
+        let versions: Vec<_> = found
+            .versions
+            .iter()
+            .map(|version| version.header)
+            .collect();
+        assert_eq!((versions, found.void), (vec![last, first], vec![void]));
+        // Also after the version that left it out was deleted.
+        let removed = [marked(deleted(last, 11)), marked(first)];
+        let found = decide_recovery(
+            &votes(&[Some(&[unmarked(void)]), Some(&removed), None]),
+            VersionSelector::All,
+        );
+        assert_eq!(history(found).void, [void]);
+        // Without proof it is somebody's write, and finished.
+        let found = recover(&[
+            Some(&[unmarked(void), marked(first)]),
+            Some(&[marked(first)]),
+            None,
+        ]);
+        assert_eq!(found, recommit(void, &[0]));
+    }
+
+    #[test]
+    fn counterexample_14_decides_newer_conflicting_record_first() {
+        // One was finished in epoch 3; the other was ordered in epoch 2, without it.
+        let (older, later) = (versioned(1, 2).after(5, 1), versioned(1, 2).after(7, 1));
+        let recommitted = updated(older, 9);
+        let per_drive = [Some([unmarked(later)]), Some([unmarked(recommitted)]), None];
+        let per_drive = per_drive
+            .each_ref()
+            .map(|records| records.as_ref().map(|records| records.as_slice()));
+        assert_eq!(
+            decide_recovery(&votes(&per_drive), VersionSelector::All),
+            recommit(recommitted, &[1])
+        );
+        let three = [unmarked(recommitted)];
+        let found = decide_recovery(
+            &votes(&[per_drive[0], per_drive[1], Some(&three)]),
+            VersionSelector::All,
+        );
+        let found = history(found);
+        assert_eq!((found.versions.len(), found.void), (1, vec![later]));
+    }
+
+    #[test]
+    fn single_version_read_never_recommits() {
+        let responses = votes(&[Some(&[unmarked(versioned(1, 2).at(5))]), Some(&[]), None]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::CreatedAt(seq_at(5))),
+            RecoveryDecision::ReadAllVersions
+        );
+        let change = [
+            unmarked(updated(versioned(1, 2).at(5), 6)),
+            marked(versioned(1, 2).at(5)),
+        ];
+        let responses = votes(&[Some(&change), Some(&change[1..]), None]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::CreatedAt(seq_at(5))),
+            RecoveryDecision::ReadAllVersions
+        );
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::All),
+            recommit(change[0].header, &[0])
+        );
+        let nulls = [unmarked(null(1, 2).after(7, 1)), marked(null(1, 2).at(1))];
+        let responses = votes(&[Some(&nulls), Some(&nulls[1..]), None]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::Null),
+            RecoveryDecision::ReadAllVersions
+        );
+    }
+
+    #[test]
+    fn predecessor_of_committed_version_is_committed() {
+        let (first, last) = (versioned(2, 2).at(1), versioned(2, 2).after(9, 1));
+        let (l, both) = ([marked(last)], [marked(last), unmarked(first)]);
+        let found = decide_recovery(
+            &votes(&[Some(&both), Some(&l), Some(&l), None]),
+            VersionSelector::All,
+        );
+        assert_eq!(history(found).versions[1].header, first);
+    }
+
+    #[test]
+    fn updating_older_version_does_not_make_it_current() {
+        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let records = [marked(last), marked(updated(first, 8)), unmarked(first)];
+        let found = history(decide_recovery(
+            &votes(&[Some(&records), Some(&records), None]),
+            VersionSelector::All,
+        ));
+        assert_eq!(found.current().unwrap().header, last);
+        assert_eq!(found.prev(), Some(seq_at(5)), "births chain to births");
+        let one = decide_recovery(
+            &votes(&[Some(&records[1..]), Some(&records[1..]), None]),
+            VersionSelector::CreatedAt(seq_at(1)),
+        );
+        let one = history(one);
+        assert_eq!(
+            (one.versions.len(), one.prev()),
+            (1, None),
+            "one version does not tell"
+        );
+    }
+
+    #[test]
+    fn reads_all_versions_if_responses_are_truncated() {
+        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let removed = [marked(deleted(last, 8)), marked(last), unmarked(first)];
+        let stopped = [marked(last)];
+        let wide = recover(&[Some(&removed[..1]), Some(&stopped), None]);
+        assert_eq!(
+            wide,
+            RecoveryDecision::ReadAllVersions,
+            "one vote is no quorum for older versions"
+        );
+        let geometry = versioned(2, 2).at(1);
+        let found = recover(&[
+            Some(&[removed[0], unmarked(geometry)]),
+            Some(&stopped),
+            Some(&stopped),
+            Some(&stopped),
+        ]);
+        assert_eq!(
+            found,
+            RecoveryDecision::ReadAllVersions,
+            "not 503: nobody denied it"
+        );
+    }
+
+    #[test]
+    fn duplicate_sequence_number_is_a_conflict() {
+        let one = null(1, 2).at(1);
+        let other = RecordHeader { size: 2, ..one };
+        let found = recover(&[Some(&[marked(one)]), Some(&[marked(other)]), None]);
+        assert_eq!(found, RecoveryDecision::Conflict(seq_at(1)));
+    }
+}

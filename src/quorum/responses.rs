@@ -1,0 +1,423 @@
+//! Answers of a set's drives about one register, and what they show together.
+
+use std::cmp::Reverse;
+
+use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
+
+use crate::drive_mask::DriveMask;
+use crate::mutants::{ProtocolRule, is_rule_disabled};
+use crate::write_policy::is_write_quorum;
+
+/// One row as one drive answered it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplicaRecord {
+    /// The row's head.
+    pub header: RecordHeader,
+    /// Whether it is known to be on W drives.
+    pub committed: bool,
+}
+
+/// What was asked of the drives; every answer of a ballot is an answer to the same question.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VersionSelector {
+    /// What is current. Each drive answers from the newest born version on, up to and including
+    /// the first that is settled and no tombstone.
+    Current,
+    /// The version born then, all rows.
+    CreatedAt(SequenceNumber),
+    /// The null version, all rows.
+    Null,
+    /// The whole history.
+    All,
+}
+
+impl VersionSelector {
+    /// Whether a row belongs to what was asked.
+    fn matches(self, header: &RecordHeader) -> bool {
+        match self {
+            Self::Current | Self::All => true,
+            Self::CreatedAt(created_seq) => header.created_seq == created_seq,
+            Self::Null => header.version == VersionId::Null,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum DriveResponse {
+    Pending,
+    Failed,
+    Rebuilding(Vec<ReplicaRecord>),
+    Voted(Vec<ReplicaRecord>),
+}
+
+/// The answers so far, one a place; a later answer of a place replaces its earlier one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumResponses {
+    responses: Vec<DriveResponse>,
+}
+
+impl QuorumResponses {
+    /// A ballot of a set of `drives` drives, none of which has answered.
+    ///
+    /// # Panics
+    /// If no set has so many drives.
+    pub fn new(drives: usize) -> Self {
+        let capped = DriveMask::all(drives).len();
+        assert!(
+            drives == capped && drives > 0,
+            "a set has 1 to 16 drives, not {drives}"
+        );
+        Self {
+            responses: vec![DriveResponse::Pending; drives],
+        }
+    }
+
+    /// A voting drive answered; no rows mean "absent". A drive votes unless it is empty, joining,
+    /// or refused as foreign or rolled back. An unreadable index block is no vote.
+    pub fn add_vote(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
+        self.set_response(
+            drive_index,
+            DriveResponse::Voted(sort_newest_first(records)),
+        );
+    }
+
+    /// A drive that is not rebuilt yet answered: its copies count, what it lacks proves nothing
+    /// (rule 10).
+    pub fn add_rebuilding(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
+        self.set_response(
+            drive_index,
+            DriveResponse::Rebuilding(sort_newest_first(records)),
+        );
+    }
+
+    /// No answer is to come of this place. Never "absent".
+    pub fn add_failure(&mut self, drive_index: usize) {
+        self.set_response(drive_index, DriveResponse::Failed);
+    }
+
+    /// How many drives the set has.
+    pub fn drives(&self) -> usize {
+        self.responses.len()
+    }
+
+    /// `R = N − Wmin + 1`: how many votes every decision needs.
+    pub fn read_quorum(&self) -> usize {
+        self.drives() - self.drives() / 2
+    }
+
+    /// The places that voted.
+    pub fn voters(&self) -> DriveMask {
+        self.drives_where(|response| matches!(response, DriveResponse::Voted(_)))
+    }
+
+    /// The places that have not been heard of.
+    pub fn pending(&self) -> DriveMask {
+        self.drives_where(|response| matches!(response, DriveResponse::Pending))
+    }
+
+    /// The places that answered, voting or not.
+    pub fn responded(&self) -> DriveMask {
+        self.drives_where(|response| {
+            matches!(
+                response,
+                DriveResponse::Voted(_) | DriveResponse::Rebuilding(_)
+            )
+        })
+    }
+
+    /// The rows that a place answered, newest born first, then newest order first; none if it did not.
+    pub fn records_of(&self, drive_index: usize) -> &[ReplicaRecord] {
+        match self.responses.get(drive_index) {
+            Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records)) => records,
+            _ => &[],
+        }
+    }
+
+    /// The places that answered with this row.
+    pub fn drives_with(&self, header: &RecordHeader) -> DriveMask {
+        let holds = |drive_index: &usize| {
+            let records = records_created_at(self.records_of(*drive_index), header.created_seq);
+            records.iter().any(|record| record.header == *header)
+        };
+        (0..self.drives()).filter(holds).collect()
+    }
+
+    /// The rows of one version that a place answered. A history may be long: only the null version, which has several births, is
+    /// looked for in all of it.
+    pub(crate) fn version_records(
+        &self,
+        drive_index: usize,
+        version: VersionId,
+    ) -> impl Iterator<Item = &RecordHeader> {
+        let records = match version {
+            VersionId::Null => self.records_of(drive_index),
+            VersionId::Versioned(created_seq) => {
+                records_created_at(self.records_of(drive_index), created_seq)
+            }
+        };
+        let headers = records.iter().map(|record| &record.header);
+        headers.filter(move |header| header.version == version)
+    }
+
+    /// Whether enough drives voted for any decision at all.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.voters().len() >= self.read_quorum()
+    }
+
+    /// The voters whose answer would have shown a row born then. One that stopped at a settled
+    /// living version says nothing about what is older than that.
+    pub(crate) fn voters_covering(
+        &self,
+        selector: VersionSelector,
+        created_seq: SequenceNumber,
+    ) -> DriveMask {
+        let covers = |drive_index: &usize| {
+            selector != VersionSelector::Current
+                || response_cutoff(self.records_of(*drive_index))
+                    .is_none_or(|cutoff| cutoff <= created_seq)
+        };
+        self.voters().iter().filter(covers).collect()
+    }
+
+    /// Everything seen, newest born first, then newest order first.
+    ///
+    /// # Errors
+    /// The order that two different rows carry: two holders shared an epoch (rule 6). Nothing
+    /// can be decided, and somebody must look.
+    pub(crate) fn merge(
+        &self,
+        selector: VersionSelector,
+    ) -> Result<Vec<MergedRecord>, SequenceNumber> {
+        let drive_records = |drive_index: usize| {
+            let records = self
+                .records_of(drive_index)
+                .iter()
+                .filter(|record| selector.matches(&record.header));
+            records.map(move |record| (drive_index, *record))
+        };
+        let mut replicas: Vec<_> = (0..self.drives()).flat_map(drive_records).collect();
+        replicas.sort_by_key(|(_, record)| Reverse((record.header.created_seq, record.header.seq)));
+        let mut merged: Vec<MergedRecord> = Vec::new();
+        for (drive_index, record) in replicas {
+            match merged.last_mut() {
+                Some(last) if last.header == record.header => {
+                    last.add_replica(drive_index, record.committed)
+                }
+                _ => merged.push(MergedRecord::new(drive_index, record)),
+            }
+        }
+        for record in &mut merged {
+            record.stale = self.is_stale(selector, record);
+        }
+        find_duplicate_seq(&merged).map_or(Ok(merged), Err)
+    }
+
+    /// Whether only drives that join have the row, while a read quorum lacks it. A drive that lost its
+    /// newest writes holds again what was taken away since (way 16): whatever speaks for it, a
+    /// committed row would be on one of those that vote.
+    fn is_stale(&self, selector: VersionSelector, record: &MergedRecord) -> bool {
+        let voters = self.voters();
+        record.drives.intersection(voters).is_empty()
+            && self
+                .voters_covering(selector, record.header.created_seq)
+                .len()
+                >= self.read_quorum()
+            && !is_rule_disabled(ProtocolRule::StaleRecordsAreVoid)
+    }
+
+    fn set_response(&mut self, drive_index: usize, response: DriveResponse) {
+        if let Some(slot) = self.responses.get_mut(drive_index) {
+            *slot = response;
+        }
+    }
+
+    fn drives_where(&self, predicate: impl Fn(&DriveResponse) -> bool) -> DriveMask {
+        let matching = self
+            .responses
+            .iter()
+            .enumerate()
+            .filter(|(_, response)| predicate(response));
+        matching.map(|(drive_index, _)| drive_index).collect()
+    }
+}
+
+/// As drives answer them, which nothing here takes on trust.
+fn sort_newest_first(mut records: Vec<ReplicaRecord>) -> Vec<ReplicaRecord> {
+    records.sort_by_key(|record| Reverse((record.header.created_seq, record.header.seq)));
+    records
+}
+
+/// Those of rows in order that were born then.
+fn records_created_at(records: &[ReplicaRecord], created_seq: SequenceNumber) -> &[ReplicaRecord] {
+    let from = records.partition_point(|record| record.header.created_seq > created_seq);
+    let to = records.partition_point(|record| record.header.created_seq >= created_seq);
+    records.get(from..to).unwrap_or_default()
+}
+
+/// Where an answer to [`Want::Current`] may have stopped: the birth of its oldest version, if
+/// that is settled and no tombstone.
+fn response_cutoff(records: &[ReplicaRecord]) -> Option<SequenceNumber> {
+    let created_seq = records.last()?.header.created_seq;
+    let newest = records_created_at(records, created_seq).first()?;
+    (newest.committed && newest.header.kind != RecordKind::Tombstone).then_some(created_seq)
+}
+
+/// An order that more than one row carries.
+fn find_duplicate_seq(merged: &[MergedRecord]) -> Option<SequenceNumber> {
+    if merged.len() < 2 {
+        return None;
+    }
+    let mut seqs: Vec<SequenceNumber> = merged.iter().map(|record| record.header.seq).collect();
+    seqs.sort_unstable();
+    seqs.windows(2).find_map(|pair| match pair {
+        [first, second] if first == second => Some(*first),
+        _ => None,
+    })
+}
+
+/// One row, and who has it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MergedRecord {
+    pub(crate) header: RecordHeader,
+    pub(crate) drives: DriveMask,
+    pub(crate) marked_committed: bool,
+    /// Whether it is a leftover on drives that join.
+    pub(crate) stale: bool,
+}
+
+impl MergedRecord {
+    fn new(drive_index: usize, record: ReplicaRecord) -> Self {
+        Self {
+            header: record.header,
+            drives: DriveMask::from_iter([drive_index]),
+            marked_committed: record.committed,
+            stale: false,
+        }
+    }
+
+    fn add_replica(&mut self, drive_index: usize, committed: bool) {
+        self.drives.insert(drive_index);
+        self.marked_committed |= committed;
+    }
+
+    /// Whether the copies seen are a write quorum.
+    pub(crate) fn on_write_quorum(&self) -> bool {
+        is_write_quorum(&self.header, self.drives)
+    }
+
+    /// Whether the row created its version.
+    pub(crate) fn creates_version(&self) -> bool {
+        self.header.seq == self.header.created_seq
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{null, seq_at, versioned};
+
+    fn replicas(headers: &[(RecordHeader, bool)]) -> Vec<ReplicaRecord> {
+        headers
+            .iter()
+            .map(|(header, committed)| ReplicaRecord {
+                header: *header,
+                committed: *committed,
+            })
+            .collect()
+    }
+
+    #[test]
+    fn read_quorum_matches_geometry() {
+        for (drives, votes) in [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3), (6, 3), (16, 8)] {
+            let geometry = types::Geometry::new(u8::try_from(drives).unwrap(), 0).unwrap();
+            assert_eq!(QuorumResponses::new(drives).read_quorum(), votes);
+            assert_eq!(
+                QuorumResponses::new(drives).read_quorum(),
+                geometry.read_quorum()
+            );
+        }
+    }
+
+    #[test]
+    fn merge_counts_each_record_once_per_drive() {
+        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
+        let mut responses = QuorumResponses::new(3);
+        responses.add_vote(0, replicas(&[(new, false), (old, true)]));
+        responses.add_rebuilding(2, replicas(&[(new, true)]));
+        responses.add_failure(1);
+        responses.add_failure(9);
+        let merged = responses.merge(VersionSelector::All).unwrap();
+        assert_eq!(merged.len(), 2);
+        assert_eq!(
+            (
+                merged[0].header,
+                merged[0].drives.len(),
+                merged[0].marked_committed
+            ),
+            (new, 2, true)
+        );
+        assert_eq!(
+            (
+                merged[1].header,
+                merged[1].drives.len(),
+                merged[1].marked_committed
+            ),
+            (old, 1, true)
+        );
+        assert_eq!(
+            (responses.voters().len(), responses.responded().len()),
+            (1, 2)
+        );
+        assert!(!responses.has_quorum(), "a joining drive does not vote");
+        assert!(responses.pending().is_empty());
+    }
+
+    #[test]
+    fn merge_rejects_duplicate_sequence_number() {
+        let mut other = null(1, 2).at(1);
+        other.size += 1;
+        let mut responses = QuorumResponses::new(3);
+        responses.add_vote(0, replicas(&[(null(1, 2).at(1), false)]));
+        responses.add_vote(1, replicas(&[(other, false)]));
+        assert_eq!(
+            responses.merge(VersionSelector::All).map(|_| ()),
+            Err(seq_at(1))
+        );
+    }
+
+    #[test]
+    fn truncated_response_does_not_cover_older_versions() {
+        let (old, new) = (versioned(1, 2).at(1), versioned(1, 2).at(5));
+        let mut responses = QuorumResponses::new(3);
+        responses.add_vote(0, replicas(&[(new, true)]));
+        responses.add_vote(1, replicas(&[(new, false), (old, false)]));
+        responses.add_vote(2, Vec::new());
+        assert_eq!(
+            responses
+                .voters_covering(VersionSelector::Current, seq_at(5))
+                .len(),
+            3
+        );
+        assert_eq!(
+            responses
+                .voters_covering(VersionSelector::Current, seq_at(1))
+                .iter()
+                .collect::<Vec<_>>(),
+            [1, 2]
+        );
+        assert_eq!(
+            responses
+                .voters_covering(VersionSelector::All, seq_at(1))
+                .len(),
+            3
+        );
+        assert_eq!(
+            responses
+                .merge(VersionSelector::CreatedAt(seq_at(1)))
+                .unwrap()
+                .len(),
+            1
+        );
+        assert_eq!(responses.merge(VersionSelector::Null).unwrap().len(), 0);
+    }
+}

@@ -1,0 +1,257 @@
+//! The ledger: leases, replaced drives, and their rebuild (rules 1 and 10).
+
+use quorum::{RecoveryDecision, VersionSelector};
+
+use crate::config::Mutant;
+use crate::drive::DriveResult;
+use crate::model::{INITIAL_RECORD, Model, Step, Successors};
+use crate::record::{Record, Records, pack_records, present};
+use crate::state::{Drive, Mode, Node, Phase, Responses, State};
+
+impl Model {
+    pub(crate) fn cluster_steps(&self, state: &State, out: &mut Successors) {
+        self.grant(state, out);
+        self.apply_membership(state, out);
+        for drive in 0..self.drives() {
+            match state.drives[drive].mode {
+                Mode::Voting => {
+                    self.replace(state, drive, out);
+                    self.copy(state, drive, out);
+                }
+                Mode::Blank => self.admit(state, drive, out),
+                Mode::Rebuilding => self.rebuild(state, drive, out),
+            }
+        }
+    }
+
+    fn grant(&self, state: &State, out: &mut Successors) {
+        for node_index in 0..state.nodes.len() {
+            if state.cluster_state.grants < self.config.epochs {
+                let mut next = state.clone();
+                next.cluster_state.grants += 1;
+                next.cluster_state.index += 1;
+                next.cluster_state.leaseholder = u8::try_from(node_index).expect("two nodes");
+                let index = next.cluster_state.index;
+                let before = next.nodes[node_index];
+                if before.in_flight.is_some() {
+                    // The process lives, and does not give up what it sends (rule 4).
+                    let mut next = next.clone();
+                    next.nodes[node_index].pending_grant = index;
+                    out.push((Step::Renew { node: node_index }, next));
+                }
+                next.nodes[node_index] = Node {
+                    grant: index,
+                    fence: index,
+                    ..Node::default()
+                };
+                if self.config.has(Mutant::KeepDecision) && before.phase == Phase::Ready {
+                    (
+                        next.nodes[node_index].phase,
+                        next.nodes[node_index].versions,
+                    ) = (Phase::Ready, before.versions);
+                } else {
+                    self.take_over(&mut next, node_index);
+                }
+                out.push((Step::Grant { node: node_index }, next));
+            }
+            let node = &state.nodes[node_index];
+            let restarts =
+                self.config.has(Mutant::RestartInEpoch) && state.cluster_state.crashes == 0;
+            if restarts && node.phase != Phase::Idle {
+                let mut next = state.clone();
+                next.cluster_state.crashes += 1;
+                next.nodes[node_index] = Node {
+                    grant: node.grant,
+                    fence: node.fence,
+                    ..Node::default()
+                };
+                self.start_recovery(&mut next, node_index);
+                out.push((Step::Restart { node: node_index }, next));
+            }
+        }
+    }
+
+    /// What a process sent under an older grant has ended: it goes on by the newer one.
+    pub(crate) fn apply_pending_grant(&self, state: &mut State, node_index: usize) {
+        let index = state.nodes[node_index].pending_grant;
+        if index > 0 {
+            state.nodes[node_index] = Node {
+                grant: index,
+                fence: index,
+                ..Node::default()
+            };
+            self.take_over(state, node_index);
+        }
+    }
+
+    fn take_over(&self, state: &mut State, node_index: usize) {
+        self.start_recovery(state, node_index);
+        if self.config.has(Mutant::FenceThenRead) {
+            state.nodes[node_index].phase = Phase::Fencing;
+        }
+    }
+
+    /// The holder learns that a drive was replaced: its fence rises. What it sends begins anew, without the
+    /// acknowledgements that it has; else it touches the key again.
+    fn apply_membership(&self, state: &State, out: &mut Successors) {
+        let node_index = usize::from(state.cluster_state.leaseholder);
+        if state.nodes[node_index].fence < state.cluster_state.membership
+            && state.nodes[node_index].pending_grant == 0
+        {
+            let mut next = state.clone();
+            let node = &mut next.nodes[node_index];
+            node.fence = state.cluster_state.membership;
+            let (record, acks) = (node.in_flight, node.acks);
+            if record.is_some() {
+                self.send_commit(&mut next, node_index, record);
+                if self.config.has(Mutant::KeepAcks) {
+                    next.nodes[node_index].acks = acks;
+                }
+            } else {
+                self.start_recovery(&mut next, node_index);
+            }
+            out.push((Step::LearnMembership { node: node_index }, next));
+        }
+    }
+
+    fn replace(&self, state: &State, drive: usize, out: &mut Successors) {
+        let healthy = state.drives[..self.drives()]
+            .iter()
+            .all(|drive| drive.mode == Mode::Voting);
+        if state.cluster_state.wiped < self.config.wipes && healthy {
+            let mut next = state.clone();
+            next.cluster_state.wiped += 1;
+            let voting_mutants = [Mutant::EmptyVotes, Mutant::VoteWithStaleRecords];
+            let records = match self.config.restored {
+                true => pack_records(vec![INITIAL_RECORD]),
+                false => Records::default(),
+            };
+            let mode = if voting_mutants
+                .into_iter()
+                .any(|mutant| self.config.has(mutant))
+            {
+                Mode::Voting
+            } else {
+                Mode::Blank
+            };
+            next.drives[drive] = Drive {
+                mode,
+                records,
+                ..Drive::default()
+            };
+            out.push((Step::Replace { drive }, next));
+        }
+    }
+
+    /// The mutant of rule 11.
+    fn copy(&self, state: &State, drive: usize, out: &mut Successors) {
+        if !self.config.has(Mutant::CopyUnfenced) {
+            return;
+        }
+        for record in state.drives.iter().flat_map(|from| present(&from.records)) {
+            let mut next = state.clone();
+            let fits = next.drives[drive].has_capacity(record);
+            if fits
+                && next.drives[drive].commit(record, &self.config) == DriveResult::Accepted
+                && next != *state
+            {
+                out.push((Step::Copy { drive }, next));
+            }
+        }
+    }
+
+    fn admit(&self, state: &State, drive: usize, out: &mut Successors) {
+        let mut next = state.clone();
+        next.drives[drive].mode = Mode::Rebuilding;
+        next.drives[drive].fence = if self.config.has(Mutant::FencesFromPeers) {
+            0
+        } else if self.config.has(Mutant::NoMembershipIndex) {
+            next.cluster_state.index
+        } else {
+            next.cluster_state.index += 1;
+            next.cluster_state.membership = next.cluster_state.index;
+            next.cluster_state.index
+        };
+        out.push((Step::Admit { drive }, next));
+    }
+
+    /// Reads one more voting drive at the fence of the admission; done when what was read and
+    /// what was committed here meanwhile decide the key.
+    fn rebuild(&self, state: &State, drive: usize, out: &mut Successors) {
+        let membership = state.cluster_state.membership;
+        for from in 0..self.drives() {
+            if state.drives[from].mode != Mode::Voting {
+                continue;
+            }
+            let mut next = state.clone();
+            let raises = membership > 0 && !self.config.has(Mutant::RebuildUnfenced);
+            if raises
+                && next.drives[from].raise_fence(membership, &self.config) == DriveResult::Rejected
+            {
+                // A newer holder has it already; what it holds is as good.
+                next.drives[from].fence = state.drives[from].fence;
+            }
+            if self.config.has(Mutant::FencesFromPeers) {
+                let fence = state.drives[from].fence;
+                next.drives[drive].fence = next.drives[drive].fence.max(fence);
+            }
+            let contents = next.drives[from];
+            self.add_response(&mut next.rebuild, from, &contents, VersionSelector::All);
+            if next != *state {
+                out.push((Step::RebuildReads { drive: from }, next));
+            }
+        }
+        if let Some(next) = self.finish_rebuild(state, drive) {
+            out.push((Step::RebuildDone { drive }, next));
+        }
+    }
+
+    fn finish_rebuild(&self, state: &State, drive: usize) -> Option<State> {
+        let mut responses = state.rebuild;
+        let contents = &state.drives[drive];
+        let mut next = state.clone();
+        if self.config.has(Mutant::RebuildReplaces) {
+            next.drives[drive].records = Records::default();
+        } else {
+            self.add_response(&mut responses, drive, contents, VersionSelector::All);
+        }
+        if self.config.has(Mutant::RebuildFromOne) && state.rebuild.received != 0 {
+            let from = state.rebuild.records.iter().flat_map(present);
+            let found: Vec<Record> = from.collect();
+            found.into_iter().for_each(|record| {
+                next.drives[drive].commit(record, &self.config);
+            });
+        } else {
+            let RecoveryDecision::Decided(history) = self.recover(&responses, VersionSelector::All)
+            else {
+                return None;
+            };
+            // The holder takes leftovers away first: whoever reads beside it may have read too early.
+            let contents = &responses.records[drive];
+            let voted = |record: Record| {
+                state
+                    .rebuild
+                    .records
+                    .iter()
+                    .flat_map(present)
+                    .any(|it| it.same_as(record))
+            };
+            let void = |record: Record| {
+                history
+                    .void
+                    .iter()
+                    .any(|header| Record::from_header(header, false).same_as(record))
+            };
+            if present(contents).any(|record| void(record) && !voted(record)) {
+                return None;
+            }
+            for version in &history.versions {
+                next.drives[drive]
+                    .commit(Record::from_header(&version.header, false), &self.config);
+            }
+        }
+        next.drives[drive].mode = Mode::Voting;
+        next.rebuild = Responses::default();
+        Some(next)
+    }
+}

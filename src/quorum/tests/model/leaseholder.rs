@@ -1,0 +1,624 @@
+//! Holders: first touch, commits, answers.
+
+use quorum::{
+    CommitTally, HealPlan, RecoveryDecision, Sequencer, ShardHealth, TallyStatus, VersionSelector,
+    can_start_commit, collectable_tombstones, discardable_records, plan_heal,
+};
+use types::{RecordKind as HeaderKind, SequenceNumber};
+
+use crate::config::{Mutant, Operation};
+use crate::drive::DriveResult;
+use crate::linearizability::OpResult;
+use crate::model::{Model, Step, Successors};
+use crate::record::{Record, Records, epoch, pack_records, pack_seq, present};
+use crate::state::{Message, MessageKind, Mode, Node, Phase, Progress, Responses, State};
+
+impl Model {
+    pub(crate) fn leaseholder_steps(&self, state: &State, out: &mut Successors) {
+        for node_index in 0..state.nodes.len() {
+            match state.nodes[node_index].phase {
+                Phase::Fencing => self.fence_without_reading(state, node_index, out),
+                Phase::Recovering => {
+                    self.continue_recovery(state, node_index, out);
+                    if self.config.blind_puts {
+                        self.write(state, node_index, out);
+                    }
+                }
+                Phase::Ready if state.nodes[node_index].in_flight == Record::NONE => {
+                    self.write(state, node_index, out);
+                    self.serve_reads(state, node_index, out);
+                }
+                Phase::Ready => self.abandon_commit(state, node_index, out),
+                Phase::Idle | Phase::Recommitting => {}
+            }
+            self.reencode(state, node_index, out);
+        }
+    }
+
+    /// Begins to touch the key, for all who wait now.
+    pub(crate) fn start_recovery(&self, state: &mut State, node_index: usize) {
+        let waits = |op: &usize| {
+            state.ops[*op] == Progress::Invoked && self.operations[*op].observes_state()
+        };
+        let covered = (0..self.operations.len())
+            .filter(waits)
+            .fold(0, |mask, op| mask | 1 << op);
+        let versions = self.operations.contains(&Operation::ListVersions);
+        let node = &mut state.nodes[node_index];
+        node.phase = Phase::Recovering;
+        node.reads_all_versions = versions;
+        node.responses = Responses::default();
+        node.versions = Records::default();
+        node.in_flight = Record::NONE;
+        node.acks = 0;
+        node.covered_ops = covered;
+    }
+
+    fn selector(&self, node: &Node) -> VersionSelector {
+        if node.reads_all_versions {
+            VersionSelector::All
+        } else {
+            VersionSelector::Current
+        }
+    }
+
+    /// The mutant that raises R drives before it reads any.
+    fn fence_without_reading(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let node = &state.nodes[node_index];
+        for drive in 0..self.drives() {
+            let free = node.responses.received & 1 << drive == 0
+                && state.drives[drive].mode == Mode::Voting;
+            if free && state.drives[drive].fence <= node.fence {
+                let mut next = state.clone();
+                next.drives[drive].fence = node.fence;
+                next.nodes[node_index].responses.received |= 1 << drive;
+                out.push((
+                    Step::Fence {
+                        node: node_index,
+                        drive,
+                    },
+                    next,
+                ));
+            }
+        }
+        let quorum = self.geometry.read_quorum();
+        if node.responses.received.count_ones() as usize >= quorum {
+            let mut next = state.clone();
+            self.start_recovery(&mut next, node_index);
+            out.push((Step::FencedQuorum { node: node_index }, next));
+        }
+    }
+
+    /// Rule 3: raise and read one more drive, and decide if that is enough.
+    fn continue_recovery(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let node = &state.nodes[node_index];
+        let unfenced = self.config.has(Mutant::FenceThenRead);
+        for drive in 0..self.drives() {
+            let drive_state = &state.drives[drive];
+            if node.responses.received & 1 << drive != 0 || drive_state.mode == Mode::Blank {
+                continue;
+            }
+            let mut next = state.clone();
+            if !unfenced
+                && next.drives[drive].raise_fence(node.fence, &self.config) == DriveResult::Rejected
+            {
+                continue;
+            }
+            let drive_state = next.drives[drive];
+            self.add_response(
+                &mut next.nodes[node_index].responses,
+                drive,
+                &drive_state,
+                self.selector(node),
+            );
+            let decided = self.decide(&next, node_index);
+            // What is decided is so at once; only heal goes on, to hear all.
+            let ended =
+                matches!(&decided, Some(state) if state.nodes[node_index].phase == Phase::Ready);
+            if let Some(decided) = decided {
+                out.push((
+                    Step::FencedReadAndDecide {
+                        node: node_index,
+                        drive,
+                    },
+                    decided,
+                ));
+            }
+            if !ended || self.config.heal {
+                out.push((
+                    Step::FencedRead {
+                        node: node_index,
+                        drive,
+                    },
+                    next,
+                ));
+            }
+        }
+    }
+
+    fn decide(&self, state: &State, node_index: usize) -> Option<State> {
+        let node = &state.nodes[node_index];
+        let selector = self.selector(node);
+        match self.recover(&node.responses, selector) {
+            RecoveryDecision::Wait | RecoveryDecision::Conflict(_) => None,
+            RecoveryDecision::ReadAllVersions => {
+                let mut next = state.clone();
+                let node = &mut next.nodes[node_index];
+                (node.reads_all_versions, node.responses) = (true, Responses::default());
+                Some(next)
+            }
+            RecoveryDecision::Recommit { header, .. } => {
+                let mut next = state.clone();
+                self.restore_counter(&mut next.nodes[node_index]);
+                let (node, record) = (
+                    &mut next.nodes[node_index],
+                    Record::from_header(&header, false),
+                );
+                if node.sequence == Node::SEQUENCE_MAX {
+                    return None;
+                }
+                node.responses = Responses::default();
+                if self.config.has(Mutant::AdoptWithoutRecommit) {
+                    (node.phase, node.versions) = (Phase::Ready, pack_records(vec![record]));
+                    return Some(next);
+                }
+                node.phase = Phase::Recommitting;
+                let own = record.epoch() == node.grant;
+                let old = [Mutant::RecommitWithOldSeq, Mutant::DiscardWithoutAllVotes];
+                let record = if own || old.into_iter().any(|mutant| self.config.has(mutant)) {
+                    record
+                } else {
+                    record.with_seq(node.issue())
+                };
+                self.send_commit(&mut next, node_index, record);
+                Some(next)
+            }
+            RecoveryDecision::Decided(history) => {
+                let mut next = state.clone();
+                self.restore_counter(&mut next.nodes[node_index]);
+                self.heal_and_collect(state, &mut next, node_index, &history);
+                let to_record = |version: &quorum::DecidedRecord| {
+                    Record::from_header(&version.header, version.marked_committed)
+                };
+                let node = &mut next.nodes[node_index];
+                node.versions = pack_records(history.versions.iter().map(to_record).collect());
+                node.responses = Responses::default();
+                node.phase = Phase::Ready;
+                let own = present(&node.versions).filter(|record| record.epoch() == node.grant);
+                node.uncommitted = own.fold(node.uncommitted, |remaining, record| {
+                    remaining & !(1 << record.counter())
+                });
+                Some(next)
+            }
+        }
+    }
+
+    /// A process that started again within its epoch counts on from what it sees.
+    fn restore_counter(&self, node: &mut Node) {
+        let seen = node
+            .responses
+            .records
+            .iter()
+            .flat_map(present)
+            .filter(|record| record.epoch() == node.grant);
+        node.sequence = seen.map(Record::counter).fold(node.sequence, u8::max);
+    }
+
+    /// What heal does about what a touch found: it writes again what drives lack, takes away what they need
+    /// not keep, and tells them from where on there is anything to settle.
+    fn heal_and_collect(
+        &self,
+        state: &State,
+        next: &mut State,
+        node_index: usize,
+        history: &quorum::History,
+    ) {
+        if !self.config.heal {
+            return;
+        }
+        let node = &state.nodes[node_index];
+        let mut responses = node.responses;
+        let message = |kind, records: Records, remaining| Message {
+            kind,
+            node: u8::try_from(node_index).expect("two nodes"),
+            fence: node.fence,
+            record: records[0],
+            extra_records: [records[1], records[2], records[3]],
+            remaining,
+        };
+        let healthy = self.repair(&responses, history, |record, remaining| {
+            next.send(message(
+                MessageKind::Commit,
+                pack_records(vec![record]),
+                remaining,
+            ));
+        });
+        let clean = healthy && history.void.is_empty() || self.config.has(Mutant::RaiseFloorEarly);
+        if clean && self.config.commit_marks {
+            let floor = pack_records(vec![Record::new(node.grant << 4, 0, 0)]);
+            next.send(message(MessageKind::Floor, floor, self.all_drives()));
+        }
+        if self.config.has(Mutant::CollectOnQuorum) {
+            let any = responses.received.trailing_zeros() as usize;
+            for drive in
+                (0..self.drives()).filter(|drive| node.responses.received & 1 << drive == 0)
+            {
+                responses.received |= 1 << drive;
+                responses.records[drive] = responses.records[any];
+            }
+        }
+        let lease_epoch = match self.config.has(Mutant::CollectInOwnEpoch) {
+            true => 15,
+            false => node.grant,
+        };
+        let stored = |seq| {
+            let mut stored = responses.records.iter().flat_map(present);
+            let found = stored.find(|record| record.seq() == pack_seq(seq));
+            found.expect("what goes was seen").with_mark(false)
+        };
+        let to_records = |seqs: &[(SequenceNumber, SequenceNumber)]| {
+            pack_records(seqs.iter().map(|(_, seq)| stored(*seq)).collect())
+        };
+        let votes = self.to_votes(&responses);
+        for batch in collectable_tombstones(&votes, &history.versions, epoch(lease_epoch)) {
+            next.send(message(
+                MessageKind::Discard,
+                to_records(&batch),
+                self.all_drives(),
+            ));
+        }
+        if self.config.has(Mutant::DiscardWithoutAllVotes) {
+            responses.received = self.all_drives();
+        }
+        for discard in discardable_records(&self.to_votes(&responses), history) {
+            let remaining = 1 << discard.drive_index;
+            next.send(message(
+                MessageKind::Discard,
+                to_records(&discard.records),
+                remaining,
+            ));
+        }
+    }
+
+    /// Rule 11: `send` gets the rows that drives lack, and which drives. Says whether all have all.
+    fn repair(
+        &self,
+        responses: &Responses,
+        history: &quorum::History,
+        mut send: impl FnMut(Record, u8),
+    ) -> bool {
+        let votes = self.to_votes(responses);
+        let mut healthy = votes.voters().len() == self.drives();
+        for version in &history.versions {
+            let record = Record::from_header(&version.header, false);
+            let shard = |drive_index: usize| match responses.received & 1 << drive_index {
+                0 => ShardHealth::Unknown,
+                _ if present(&responses.records[drive_index])
+                    .any(|stored| stored.same_as(record)) =>
+                {
+                    ShardHealth::Good
+                }
+                _ => ShardHealth::Bad,
+            };
+            let mut shards: Vec<ShardHealth> = (0..self.drives()).map(shard).collect();
+            if version.header.kind != HeaderKind::Object {
+                shards.clear();
+            }
+            let plan = plan_heal(&votes, version, &shards);
+            healthy &= plan == HealPlan::Healthy;
+            if let HealPlan::Repair { targets, .. } = plan {
+                send(
+                    record,
+                    targets
+                        .iter()
+                        .fold(0, |mask, drive_index| mask | 1 << drive_index),
+                );
+            }
+        }
+        healthy
+    }
+
+    pub(crate) fn send_commit(&self, state: &mut State, node_index: usize, record: Record) {
+        let node = &mut state.nodes[node_index];
+        (node.in_flight, node.acks) = (record, 0);
+        let fence = node.fence;
+        let node = u8::try_from(node_index).expect("two nodes");
+        let message = Message {
+            kind: MessageKind::Commit,
+            node,
+            fence,
+            record,
+            extra_records: Default::default(),
+            remaining: self.all_drives(),
+        };
+        state.send(message);
+        if self.config.has(Mutant::MarkEarly) {
+            state.send(Message {
+                kind: MessageKind::Mark,
+                ..message
+            });
+        }
+    }
+
+    /// Too few drives take a commit, and would do for another code (decision 0006).
+    fn reencode(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let node = &state.nodes[node_index];
+        let record = node.in_flight;
+        let due = self.config.reencode && self.is_live(record) && !record.is_reencoded();
+        if due && node.sequence < Node::SEQUENCE_MAX {
+            let mut next = state.clone();
+            let node = &mut next.nodes[node_index];
+            if record.epoch() == node.grant {
+                node.replaced |= 1 << record.counter();
+            }
+            let record = match self.config.has(Mutant::ReencodeWithOldSeq) {
+                true => record.reencoded(),
+                false => record.with_seq(node.issue()).reencoded(),
+            };
+            self.send_commit(&mut next, node_index, record);
+            out.push((Step::Reencode { node: node_index }, next));
+        }
+    }
+
+    /// Orders what clients want written, or refuses it.
+    fn write(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let node = &state.nodes[node_index];
+        let recovering = node.phase == Phase::Recovering;
+        let limit = if self.config.has(Mutant::CommitTwice) {
+            2
+        } else {
+            1
+        };
+        for op in 0..self.operations.len() {
+            let kind = self.operations[op];
+            let fresh = state.ops[op] == Progress::Idle;
+            let rejected = state.ops[op] == Progress::Completed && state.starts[op] == 0;
+            if kind.is_read() || state.starts[op] >= limit || rejected {
+                continue;
+            }
+            let blind = kind == Operation::Put || self.config.has(Mutant::BlindCondition);
+            if fresh && !self.can_start(state, op) || recovering && !blind {
+                continue;
+            }
+            let current = node.versions[0];
+            if kind == Operation::PutIfAbsent && self.is_live(current) {
+                if node.covered_ops & 1 << op != 0 || self.config.has(Mutant::RejectFromCache) {
+                    let mut next = state.clone();
+                    self.invoke(&mut next, op);
+                    next.starts[op] = limit;
+                    self.respond(&mut next, op, OpResult::PreconditionFailed);
+                    out.push((
+                        Step::Reject {
+                            node: node_index,
+                            op,
+                        },
+                        next,
+                    ));
+                }
+                continue;
+            }
+            let prev = if self.config.has(Mutant::NoPredecessor) {
+                0
+            } else {
+                current.created_seq()
+            };
+            let record = Record::new(node.grant << 4 | (node.sequence + 1), prev, op);
+            let healthy = state.drives[..self.drives()].iter();
+            let healthy = healthy.filter(|drive| drive.mode != Mode::Blank).count();
+            if node.sequence < Node::SEQUENCE_MAX && can_start_commit(healthy, &self.header(record))
+            {
+                out.push((
+                    Step::StartCommit {
+                        node: node_index,
+                        op,
+                    },
+                    self.start_commit(state, node_index, op, record),
+                ));
+            }
+        }
+    }
+
+    fn start_commit(&self, state: &State, node_index: usize, op: usize, record: Record) -> State {
+        let mut next = state.clone();
+        self.invoke(&mut next, op);
+        next.starts[op] += 1;
+        let node = &mut next.nodes[node_index];
+        if node.phase == Phase::Recovering {
+            (node.phase, node.responses, node.covered_ops) =
+                (Phase::Ready, Responses::default(), 0);
+        }
+        node.issue();
+        self.send_commit(&mut next, node_index, record);
+        next
+    }
+
+    /// Rule 5: touches the key again for those who came since, and answers those who waited.
+    fn serve_reads(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let node = &state.nodes[node_index];
+        for op in 0..self.operations.len() {
+            let kind = self.operations[op];
+            if !kind.observes_state() {
+                continue;
+            }
+            let arrived_late =
+                state.ops[op] == Progress::Invoked && node.covered_ops & 1 << op == 0;
+            if arrived_late || self.can_start(state, op) {
+                let mut next = state.clone();
+                self.invoke(&mut next, op);
+                self.start_recovery(&mut next, node_index);
+                out.push((Step::Refresh { node: node_index }, next));
+            }
+            let covered = node.covered_ops & 1 << op != 0 || self.config.has(Mutant::ReadFromCache);
+            if kind.is_read() && state.ops[op] == Progress::Invoked && covered {
+                let mut next = state.clone();
+                self.respond(&mut next, op, self.read_result(kind, &node.versions));
+                out.push((
+                    Step::ServeRead {
+                        node: node_index,
+                        op,
+                    },
+                    next,
+                ));
+            }
+        }
+    }
+
+    /// What a read is told of these versions.
+    pub(crate) fn read_result(&self, kind: Operation, versions: &Records) -> OpResult {
+        if kind == Operation::ListVersions {
+            return OpResult::Versions(
+                versions.map(|record| record.is_some().then(|| record.op())),
+            );
+        }
+        OpResult::Found(
+            present(versions)
+                .next()
+                .filter(|record| self.is_live(*record))
+                .map(Record::op),
+        )
+    }
+
+    /// Rule 4 left out.
+    fn abandon_commit(&self, state: &State, node_index: usize, out: &mut Successors) {
+        let mut next = state.clone();
+        if self.config.has(Mutant::AbandonKeepCache) {
+            (
+                next.nodes[node_index].in_flight,
+                next.nodes[node_index].acks,
+            ) = (Record::NONE, 0);
+        } else if self.config.has(Mutant::AbandonAndRecover) {
+            self.start_recovery(&mut next, node_index);
+        } else {
+            return;
+        }
+        out.push((Step::Abandon { node: node_index }, next));
+    }
+
+    pub(crate) fn delivery_steps(&self, state: &State, out: &mut Successors) {
+        for (message, sent) in state.messages.iter().enumerate() {
+            for drive in 0..self.drives() {
+                if sent.remaining & 1 << drive == 0 || state.drives[drive].mode == Mode::Blank {
+                    continue;
+                }
+                if sent.kind == MessageKind::Commit
+                    && !state.drives[drive].has_capacity(sent.record)
+                {
+                    continue;
+                }
+                let mut next = state.clone();
+                next.messages[message].remaining &= !(1 << drive);
+                let result = next.drives[drive].receive(sent, &self.config);
+                if sent.kind == MessageKind::Commit {
+                    match result {
+                        DriveResult::Accepted => self.on_ack(&mut next, sent, drive),
+                        DriveResult::Rejected => self.on_rejected(&mut next, sent),
+                    }
+                }
+                out.push((Step::Deliver { message, drive }, next));
+            }
+        }
+    }
+
+    /// A drive refused the commit in flight. What it becomes, a later touch decides.
+    fn on_rejected(&self, state: &mut State, sent: &Message) {
+        let node_index = usize::from(sent.node);
+        let node = &state.nodes[node_index];
+        if node.fence == sent.fence && node.in_flight.same_as(sent.record) {
+            self.apply_pending_grant(state, node_index);
+        }
+    }
+
+    fn on_ack(&self, state: &mut State, sent: &Message, drive: usize) {
+        let node_index = usize::from(sent.node);
+        let node = &mut state.nodes[node_index];
+        let waits = matches!(node.phase, Phase::Recommitting | Phase::Ready);
+        if !waits || node.fence != sent.fence || !node.in_flight.same_as(sent.record) {
+            return;
+        }
+        node.acks |= 1 << drive;
+        let mut tally = CommitTally::new(&self.header(sent.record), self.drives());
+        (0..self.drives())
+            .filter(|drive| node.acks & 1 << drive != 0)
+            .for_each(|drive| tally.add_ack(drive));
+        if self.config.has(Mutant::AckEarly) {
+            tally.add_ack(
+                (0..self.drives())
+                    .find(|drive| node.acks & 1 << drive == 0)
+                    .unwrap_or(0),
+            );
+        }
+        if tally.status() == TallyStatus::Committed {
+            self.on_committed(state, node_index);
+        }
+    }
+
+    /// W drives have it.
+    fn on_committed(&self, state: &mut State, node_index: usize) {
+        let node = &mut state.nodes[node_index];
+        let record = node.in_flight;
+        let recommitted = node.phase == Phase::Recommitting;
+        (node.in_flight, node.acks, node.phase) = (Record::NONE, 0, Phase::Ready);
+        let older = if self.config.versioned {
+            node.versions
+        } else {
+            Records::default()
+        };
+        node.versions = pack_records(present(&older).chain([record]).collect());
+        if record.epoch() == node.grant {
+            node.uncommitted &= !(1 << record.counter() | std::mem::take(&mut node.replaced));
+        }
+        let mark = commit_watermark(node);
+        let (fence, number) = (node.fence, u8::try_from(node_index).expect("two nodes"));
+        let mark_message = |kind, record| Message {
+            kind,
+            node: number,
+            fence,
+            record,
+            extra_records: Default::default(),
+            remaining: self.all_drives(),
+        };
+        if self.config.commit_marks {
+            if record.epoch() != state.nodes[node_index].grant {
+                state.send(mark_message(MessageKind::Mark, record));
+            } else if mark > 0 {
+                let through = Record::new(record.epoch() << 4 | mark, 0, 0);
+                state.send(mark_message(MessageKind::Watermark, through));
+            }
+        }
+        if recommitted {
+            if self.config.versioned {
+                self.start_recovery(state, node_index);
+            }
+        } else if state.ops[record.op()] == Progress::Invoked {
+            self.respond(state, record.op(), OpResult::Written);
+            if record.seq() > state.acked.seq() {
+                state.acked = record;
+            }
+        }
+        self.apply_pending_grant(state, node_index);
+    }
+}
+
+impl Node {
+    /// A holder that has ordered so much stops, for the model's sake.
+    const SEQUENCE_MAX: u8 = 7;
+
+    /// The next order of the lease.
+    fn issue(&mut self) -> u8 {
+        self.sequence += 1;
+        self.uncommitted |= 1 << self.sequence;
+        self.grant << 4 | self.sequence
+    }
+}
+
+/// The lease's settle mark.
+fn commit_watermark(node: &Node) -> u8 {
+    let mut sequencer = Sequencer::new(epoch(node.grant));
+    for sequence in 1..=node.sequence {
+        let seq = sequencer.issue();
+        if node.uncommitted & 1 << sequence == 0 {
+            sequencer.mark_committed(seq);
+        }
+    }
+    u8::try_from(sequencer.watermarks().0).expect("models have few orders")
+}

@@ -1,0 +1,88 @@
+//! A drive that has every shard file in memory, and takes all that is staged.
+
+use std::future::{Future, ready};
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard,
+    Status, WatermarkUpdate,
+};
+use types::DataId;
+
+pub(crate) struct StubDrive {
+    pub(crate) identity: Identity,
+    pub(crate) frame: Bytes,
+}
+
+struct CountingStage(DataId, u64);
+
+impl ShardStager for CountingStage {
+    fn append(
+        &mut self,
+        frames: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
+        self.1 += frames.len() as u64;
+        Box::pin(ready(Ok(())))
+    }
+
+    fn finish(self: Box<Self>) -> DriveFuture<StagedShard> {
+        Box::pin(ready(Ok(StagedShard {
+            data: self.0,
+            len: self.1,
+        })))
+    }
+}
+
+struct FixedReader(Bytes);
+
+impl ShardReader for FixedReader {
+    fn read(&self, _: ShardRead) -> DriveFuture<Bytes> {
+        Box::pin(ready(Ok(self.0.clone())))
+    }
+}
+
+fn unsupported<T: Send + 'static>() -> DriveFuture<T> {
+    Box::pin(ready(Err(Error::Missing)))
+}
+
+impl Drive for StubDrive {
+    fn identity(&self) -> Identity {
+        self.identity.clone()
+    }
+    fn status(&self) -> Status {
+        Status::Online
+    }
+    fn commit(&self, _: Commit) -> DriveFuture<Committed> {
+        unsupported()
+    }
+    fn read_records(&self, _: RecordsRequest) -> DriveFuture<DriveRecords> {
+        unsupported()
+    }
+    fn scan(&self, _: Scan) -> DriveFuture<ScanPage> {
+        unsupported()
+    }
+    fn mark_committed(&self, _: WatermarkUpdate) {}
+    fn discard(&self, _: Discard) -> DriveFuture<()> {
+        unsupported()
+    }
+    fn stage(&self, data: DataId, _: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        Box::pin(ready(Ok(
+            Box::new(CountingStage(data, 0)) as Box<dyn ShardStager>
+        )))
+    }
+    fn read_shards(&self, _: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        Box::new(FixedReader(self.frame.clone()))
+    }
+    fn meta_write(&self, _: Vec<MetaWrite>) -> DriveFuture<()> {
+        unsupported()
+    }
+    fn meta_scan(&self, _: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        unsupported()
+    }
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        (0, Vec::new())
+    }
+}

@@ -1,0 +1,321 @@
+//! A connection to another node that is made anew whenever it breaks.
+
+use std::error::Error as StdError;
+use std::future::Future;
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls_pki_types::ServerName;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_rustls::TlsConnector;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::credentials::Credentials;
+use crate::mismatch::MismatchLogger;
+use crate::proto::node_client::NodeClient;
+use crate::protocol;
+use crate::socket::{buffered_socket, enlarge_write_buffer};
+
+/// How long a connection may take to come about.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first pause after a connection failed; each is twice as long as the one before.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Another node is asked this often whether it still lives, and has that long to answer.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The largest message: a frame of shard bytes, or a row with all it has.
+pub(crate) const MESSAGE_LEN_MAX: usize = 4 << 20;
+/// One HTTP/2 frame. What comes in one is not copied, so that a frame of shard bytes should fit.
+pub(crate) const FRAME_LEN_MAX: u32 = (1 << 20) + 64;
+/// What may be on its way unread, of a stream and of a connection.
+pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 16 << 20;
+
+/// What a line is for: bytes of shards may fill one, and must not hold up what others wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TrafficClass {
+    /// The ledger and gossip, by which nodes know that the others live.
+    Control,
+    /// Small requests.
+    Calls,
+    /// Shard bytes.
+    Shards,
+}
+
+impl TrafficClass {
+    /// How long the other end has to answer a ping, which waits behind what is being sent.
+    pub(crate) fn ping_timeout(self) -> Duration {
+        match self {
+            Self::Control | Self::Calls => Duration::from_secs(2),
+            Self::Shards => Duration::from_secs(4),
+        }
+    }
+}
+
+/// Where a line leads.
+pub(crate) struct Endpoint {
+    /// Host and port.
+    pub(crate) address: String,
+    /// The name that its certificate must have.
+    pub(crate) name: ServerName<'static>,
+    /// How to speak to it.
+    pub(crate) tls: Credentials,
+}
+
+#[derive(Clone)]
+enum State {
+    Connecting,
+    Up(SendRequest<Body>),
+    Down(Arc<str>),
+}
+
+/// The request surely did not reach the other node.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NotSent(pub(crate) Arc<str>);
+
+/// A connection that a task keeps up as long as this lives.
+pub(crate) struct Channel {
+    state: watch::Receiver<State>,
+    task: AbortHandle,
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Channel {
+    /// Begins to connect.
+    pub(crate) fn new(endpoint: Endpoint, class: TrafficClass) -> Self {
+        let (sender, state) = watch::channel(State::Connecting);
+        let task = tokio::spawn(reconnect_loop(endpoint, class, sender)).abort_handle();
+        Self { state, task }
+    }
+
+    /// Whether there is a connection now.
+    pub(crate) fn is_up(&self) -> bool {
+        matches!(&*self.state.borrow(), State::Up(sender) if !sender.is_closed())
+    }
+
+    /// Returns when the connection has come or gone since `self` was last asked for it.
+    pub(crate) fn state_changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut state = self.state.clone();
+        state.mark_unchanged();
+        async move {
+            // An error means that the line is being dropped.
+            let _ = state.changed().await;
+        }
+    }
+
+    /// A client for requests. Waits for a connection that is being made, and for no other.
+    pub(crate) fn client(&self) -> impl Future<Output = Result<Client, NotSent>> + Send + use<> {
+        let connection = self.connection();
+        async move {
+            let origin = http::Uri::from_static("https://node");
+            Ok(NodeClient::with_origin(connection.await?, origin)
+                .max_decoding_message_size(MESSAGE_LEN_MAX)
+                .max_encoding_message_size(MESSAGE_LEN_MAX))
+        }
+    }
+
+    /// The same, for streams of shard bytes.
+    pub(crate) fn connection(
+        &self,
+    ) -> impl Future<Output = Result<Connection, NotSent>> + Send + use<> {
+        let mut state = self.state.clone();
+        async move {
+            let resolved = state.wait_for(|state| !matches!(state, State::Connecting));
+            match resolved.await.as_deref() {
+                Ok(State::Up(sender)) => Ok(Connection(sender.clone())),
+                Ok(State::Down(reason)) => Err(NotSent(Arc::clone(reason))),
+                Ok(State::Connecting) | Err(_) => Err(NotSent("the line is closed".into())),
+            }
+        }
+    }
+}
+
+/// Whether an answer says that the request surely did not reach the other node.
+pub(crate) fn as_not_sent(status: &Status) -> Option<&NotSent> {
+    let mut source = StdError::source(status);
+    while let Some(error) = source {
+        if let Some(unsent) = error.downcast_ref() {
+            return Some(unsent);
+        }
+        source = error.source();
+    }
+    None
+}
+
+async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::Sender<State>) {
+    let mut backoff = BACKOFF_MIN;
+    let mismatches = MismatchLogger::default();
+    // It outlasts an attempt: with a name server that is down, each answer comes late.
+    let mut lookup = None;
+    loop {
+        let attempt = async {
+            let resolve = || Box::pin(lookup_host(endpoint.address.clone()));
+            let addresses = lookup.get_or_insert_with(resolve).await;
+            lookup = None;
+            connect(&endpoint, &addresses?.collect::<Vec<_>>(), class).await
+        };
+        let reason = match timeout(CONNECT_TIMEOUT, attempt).await {
+            Ok(Ok((sender, connection))) => {
+                tracing::debug!(address = endpoint.address, ?class, "connected");
+                state.send_replace(State::Up(sender));
+                backoff = BACKOFF_MIN;
+                let connected_at = Instant::now();
+                let ended = connection.await;
+                tracing::debug!(address = endpoint.address, ?class, ?ended, "disconnected");
+                state.send_replace(State::Connecting);
+                // The other end may close each connection as soon as it is made.
+                sleep_until(connected_at + BACKOFF_MIN).await;
+                continue;
+            }
+            Ok(Err(error)) => {
+                // One of the lines to a node speaks for all.
+                if let (TrafficClass::Calls, Some(error)) =
+                    (class, error.downcast_ref::<std::io::Error>())
+                {
+                    mismatches.log_tls_failure(&endpoint.address, error);
+                }
+                error.to_string()
+            }
+            Err(_) => "no connection in time".to_owned(),
+        };
+        tracing::debug!(address = endpoint.address, ?class, reason, "not connected");
+        state.send_replace(State::Down(reason.into()));
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+/// Returns a sender, and a future that completes when the connection ends.
+async fn connect(
+    endpoint: &Endpoint,
+    addresses: &[SocketAddr],
+    class: TrafficClass,
+) -> Result<
+    (
+        SendRequest<Body>,
+        impl Future<Output = hyper::Result<()>> + Send + use<>,
+    ),
+    Box<dyn StdError + Send + Sync>,
+> {
+    let stream = TcpStream::connect(addresses).await?;
+    stream.set_nodelay(true)?;
+    // Dropping hyper's connection would leave the socket open for as long as any stream is.
+    let closer = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?);
+    let mut stream = TlsConnector::from(endpoint.tls.client())
+        .connect(endpoint.name.clone(), buffered_socket(stream))
+        .await?;
+    enlarge_write_buffer(stream.get_mut().1);
+    let revoked = endpoint.tls.watch_peer(stream.get_ref().1);
+    let (sender, connection) = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(FRAME_LEN_MAX)
+        .max_send_buf_size(MESSAGE_LEN_MAX)
+        .max_local_error_reset_streams(None)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(class.ping_timeout())
+        .keep_alive_while_idle(true)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    let ended = async move {
+        tokio::select! {
+            ended = connection => ended,
+            () = revoked => {
+                // This fails only if the socket is closed already.
+                let _ = closer.shutdown(Shutdown::Both);
+                Ok(())
+            }
+        }
+    };
+    Ok((sender, ended))
+}
+
+/// What asks on a line.
+pub(crate) type Client = NodeClient<Connection>;
+
+/// One connection, as the generated client wants it.
+#[derive(Clone)]
+pub(crate) struct Connection(SendRequest<Body>);
+
+impl tower::Service<Request<Body>> for Connection {
+    type Response = Response<Incoming>;
+    type Error = Box<dyn StdError + Send + Sync>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        // A connection that is closed says so when it is used, and gives the request back.
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        protocol::add_version_headers(request.headers_mut());
+        let response = self.0.try_send_request(request);
+        Box::pin(async move {
+            response.await.map_err(|mut failure| {
+                let returned = failure.take_message().is_some();
+                let error = failure.into_error();
+                if returned {
+                    NotSent(error.to_string().into()).into()
+                } else {
+                    error.into()
+                }
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+    use crate::credentials::{CertificateAuthority, server_name};
+    use crate::tests::{ONE, SEED, TWO};
+
+    /// Fails if a line connects as fast as it can to a node that hangs up.
+    #[tokio::test]
+    async fn reconnect_backs_off_when_peer_closes_immediately() {
+        const RECONNECTS: u32 = 10;
+        let authority = CertificateAuthority::new(&SEED).unwrap();
+        let acceptor = TlsAcceptor::from(authority.credentials(TWO).unwrap().server());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint {
+            address: listener.local_addr().unwrap().to_string(),
+            name: server_name(TWO),
+            tls: authority.credentials(ONE).unwrap(),
+        };
+        let started = Instant::now();
+        let _channel = Channel::new(endpoint, TrafficClass::Calls);
+        for _ in 0..=RECONNECTS {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
+            // With its first byte the line takes the connection for made.
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            stream.read_u8().await.unwrap();
+        }
+        let elapsed = started.elapsed();
+        assert!(elapsed >= BACKOFF_MIN * RECONNECTS, "{elapsed:?}");
+    }
+}

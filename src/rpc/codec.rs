@@ -1,0 +1,409 @@
+//! What drives are asked and what they answer, to and from the messages of the wire.
+//!
+//! What comes in was made by another node, perhaps of another release: `None` is what does not read.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use drive::{
+    CommitWatermark, DriveRecord, Fence, Record, RecordKey, ScanRecord, Status, VersionSelector,
+    WatermarkUpdate,
+};
+use types::{
+    DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, RecordHeader, RecordKind,
+    SequenceNumber, Slot, StorageClass, Timestamp, VersionId, WriteSet,
+};
+
+use crate::proto;
+use crate::server::DrivePosition;
+
+const ID_LEN: usize = 16;
+
+impl From<[u8; ID_LEN]> for proto::Id {
+    fn from(bytes: [u8; ID_LEN]) -> Self {
+        let seq = SequenceNumber::from_bytes(bytes);
+        Self {
+            high: seq.epoch.as_u64(),
+            low: seq.sequence,
+        }
+    }
+}
+
+impl From<proto::Id> for [u8; ID_LEN] {
+    fn from(id: proto::Id) -> Self {
+        SequenceNumber::new(Epoch::from_u64(id.high), id.low).to_bytes()
+    }
+}
+
+macro_rules! ids {
+    ($($id:ident),*) => {
+        $(impl From<proto::Id> for $id {
+            fn from(id: proto::Id) -> Self {
+                Self::from_bytes(id.into())
+            }
+        })*
+    };
+}
+
+ids!(DataId, DriveId, DeploymentId);
+
+impl From<SequenceNumber> for proto::SequenceNumber {
+    fn from(seq: SequenceNumber) -> Self {
+        Self {
+            epoch: seq.epoch.as_u64(),
+            sequence: seq.sequence,
+        }
+    }
+}
+
+impl From<proto::SequenceNumber> for SequenceNumber {
+    fn from(seq: proto::SequenceNumber) -> Self {
+        Self::new(Epoch::from_u64(seq.epoch), seq.sequence)
+    }
+}
+
+impl From<DrivePosition> for proto::DrivePosition {
+    fn from((pool, set, drive_index): DrivePosition) -> Self {
+        Self {
+            pool: pool.into(),
+            set: set.into(),
+            index: drive_index.into(),
+        }
+    }
+}
+
+pub(crate) fn decode_position(pos: proto::DrivePosition) -> Option<DrivePosition> {
+    let pool = u16::try_from(pos.pool).ok()?;
+    let set = u16::try_from(pos.set).ok()?;
+    Some((pool, set, u8::try_from(pos.index).ok()?))
+}
+
+fn decode_slot(number: u32) -> Option<Slot> {
+    let number = u16::try_from(number).ok();
+    number.filter(|number| *number < Slot::COUNT).map(Slot::new)
+}
+
+impl From<Fence> for proto::Fence {
+    fn from(fence: Fence) -> Self {
+        Self {
+            slot: fence.slot.number().into(),
+            epoch: fence.epoch.as_u64(),
+        }
+    }
+}
+
+pub(crate) fn decode_fence(fence: proto::Fence) -> Option<Fence> {
+    Some(Fence {
+        slot: decode_slot(fence.slot)?,
+        epoch: Epoch::from_u64(fence.epoch),
+    })
+}
+
+pub(crate) fn encode_record_key(record_key: &RecordKey) -> Bytes {
+    Bytes::copy_from_slice(record_key.as_bytes())
+}
+
+pub(crate) fn decode_record_key(bytes: &Bytes) -> Option<Arc<RecordKey>> {
+    RecordKey::from_bytes(bytes).map(Arc::new)
+}
+
+pub(crate) fn encode_files(files: &[DataId]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(files.len() * ID_LEN);
+    for file in files {
+        bytes.extend_from_slice(&file.to_bytes());
+    }
+    bytes.freeze()
+}
+
+pub(crate) fn decode_files(bytes: &Bytes) -> Option<Arc<[DataId]>> {
+    let (files, rest) = bytes.as_chunks::<ID_LEN>();
+    let files = files.iter().map(|id| DataId::from_bytes(*id));
+    rest.is_empty().then(|| files.collect())
+}
+
+impl From<&RecordHeader> for proto::RecordHeader {
+    fn from(header: &RecordHeader) -> Self {
+        let (digest, parts, encrypted) = match header.etag {
+            Etag::Md5(digest) => (digest, None, false),
+            Etag::Multipart(digest, parts) => (digest, Some(parts.into()), false),
+            Etag::EncryptedMd5(digest) => (digest, None, true),
+            Etag::EncryptedMultipart(digest, parts) => (digest, Some(parts.into()), true),
+        };
+        let shards = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        Self {
+            kind: match header.kind {
+                RecordKind::Object => 1,
+                RecordKind::DeleteMarker => 2,
+                RecordKind::Tombstone => 3,
+            },
+            version: match header.version {
+                VersionId::Null => None,
+                VersionId::Versioned(seq) => Some(seq.into()),
+            },
+            created_seq: Some(header.created_seq.into()),
+            seq: Some(header.seq.into()),
+            prev: Some(header.prev.into()),
+            size: header.size,
+            modified_ms: header.modified.as_millis(),
+            etag: Some(digest.into()),
+            etag_parts: parts,
+            etag_encrypted: encrypted,
+            data_shards: shards(header.geometry.data()),
+            parity_shards: shards(header.geometry.parity()),
+            rotation: header.rotation.into(),
+            write_set: u32::from_le_bytes(header.write_set.to_bytes()),
+            class: match header.class {
+                StorageClass::Standard => 1,
+                StorageClass::Reduced => 2,
+            },
+            location: match header.location {
+                DataLocation::None => 1,
+                DataLocation::Inline => 2,
+                DataLocation::File => 3,
+                DataLocation::Parts => 4,
+            },
+            data_id: Some(header.data_id.to_bytes().into()),
+        }
+    }
+}
+
+pub(crate) fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader> {
+    let digest = header.etag?.into();
+    let shards = |count: u32| u8::try_from(count).ok();
+    Some(RecordHeader {
+        kind: match header.kind {
+            1 => RecordKind::Object,
+            2 => RecordKind::DeleteMarker,
+            3 => RecordKind::Tombstone,
+            _ => return None,
+        },
+        version: match header.version {
+            None => VersionId::Null,
+            Some(seq) => VersionId::Versioned(seq.into()),
+        },
+        created_seq: header.created_seq?.into(),
+        seq: header.seq?.into(),
+        prev: header.prev?.into(),
+        size: header.size,
+        modified: Timestamp::from_millis(header.modified_ms),
+        etag: match (header.etag_parts, header.etag_encrypted) {
+            (None, false) => Etag::Md5(digest),
+            (None, true) => Etag::EncryptedMd5(digest),
+            (Some(parts), false) => Etag::Multipart(digest, u16::try_from(parts).ok()?),
+            (Some(parts), true) => Etag::EncryptedMultipart(digest, u16::try_from(parts).ok()?),
+        },
+        geometry: Geometry::new(shards(header.data_shards)?, shards(header.parity_shards)?).ok()?,
+        rotation: u8::try_from(header.rotation).ok()?,
+        write_set: WriteSet::from_bytes(header.write_set.to_le_bytes())?,
+        class: match header.class {
+            1 => StorageClass::Standard,
+            2 => StorageClass::Reduced,
+            _ => return None,
+        },
+        location: match header.location {
+            1 => DataLocation::None,
+            2 => DataLocation::Inline,
+            3 => DataLocation::File,
+            4 => DataLocation::Parts,
+            _ => return None,
+        },
+        data_id: header.data_id?.into(),
+    })
+}
+
+/// A row without its head.
+fn encode_record_body(record: &Record) -> proto::Record {
+    proto::Record {
+        header: None,
+        files: encode_files(&record.files),
+        metadata: record.metadata.clone(),
+    }
+}
+
+pub(crate) fn encode_record(record: &Record) -> proto::Record {
+    proto::Record {
+        header: Some((&record.header).into()),
+        ..encode_record_body(record)
+    }
+}
+
+pub(crate) fn decode_record(header: RecordHeader, record: proto::Record) -> Option<Arc<Record>> {
+    Some(Arc::new(Record {
+        header,
+        files: decode_files(&record.files)?,
+        metadata: record.metadata,
+    }))
+}
+
+impl From<DriveRecord> for proto::StoredRecord {
+    fn from(stored: DriveRecord) -> Self {
+        Self {
+            header: Some((&stored.header).into()),
+            committed: stored.committed,
+            record: stored.record.as_deref().map(encode_record_body),
+            inline: stored.inline,
+        }
+    }
+}
+
+pub(crate) fn decode_stored_record(stored: proto::StoredRecord) -> Option<DriveRecord> {
+    let header = decode_header(&stored.header?)?;
+    let record = match stored.record {
+        Some(record) => Some(decode_record(header, record)?),
+        None => None,
+    };
+    Some(DriveRecord {
+        header,
+        committed: stored.committed,
+        record,
+        inline: stored.inline,
+    })
+}
+
+impl From<&ScanRecord> for proto::ScanRecord {
+    fn from(record: &ScanRecord) -> Self {
+        Self {
+            key_start: record.record_key.start,
+            key_end: record.record_key.end,
+            header: Some((&record.header).into()),
+            committed: record.committed,
+            incomplete: record.incomplete,
+        }
+    }
+}
+
+/// `names_len` is that of the page's names, which the row must lie in.
+pub(crate) fn decode_scan_record(
+    record: &proto::ScanRecord,
+    names_len: usize,
+) -> Option<ScanRecord> {
+    let end = usize::try_from(record.key_end).ok()?;
+    (record.key_start <= record.key_end && end <= names_len).then_some(())?;
+    Some(ScanRecord {
+        record_key: record.key_start..record.key_end,
+        header: decode_header(record.header.as_ref()?)?,
+        committed: record.committed,
+        incomplete: record.incomplete,
+    })
+}
+
+impl From<VersionSelector> for proto::VersionSelector {
+    fn from(selector: VersionSelector) -> Self {
+        let selector = match selector {
+            VersionSelector::Latest => proto::version_selector::Selector::Latest(true),
+            VersionSelector::CreatedAt(seq) => {
+                proto::version_selector::Selector::CreatedSeq(seq.into())
+            }
+            VersionSelector::Null => proto::version_selector::Selector::Null(true),
+            VersionSelector::All => proto::version_selector::Selector::All(true),
+            VersionSelector::Exact(created_seq, seq) => {
+                proto::version_selector::Selector::Exact((created_seq, seq).into())
+            }
+        };
+        Self {
+            selector: Some(selector),
+        }
+    }
+}
+
+pub(crate) fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<VersionSelector> {
+    Some(match selector?.selector? {
+        proto::version_selector::Selector::Latest(_) => VersionSelector::Latest,
+        proto::version_selector::Selector::CreatedSeq(seq) => {
+            VersionSelector::CreatedAt(seq.into())
+        }
+        proto::version_selector::Selector::Null(_) => VersionSelector::Null,
+        proto::version_selector::Selector::All(_) => VersionSelector::All,
+        proto::version_selector::Selector::Exact(id) => {
+            let (created_seq, seq) = decode_record_id(id)?;
+            VersionSelector::Exact(created_seq, seq)
+        }
+    })
+}
+
+impl From<(SequenceNumber, SequenceNumber)> for proto::RecordId {
+    fn from((created_seq, seq): (SequenceNumber, SequenceNumber)) -> Self {
+        Self {
+            created_seq: Some(created_seq.into()),
+            seq: Some(seq.into()),
+        }
+    }
+}
+
+pub(crate) fn decode_record_id(id: proto::RecordId) -> Option<(SequenceNumber, SequenceNumber)> {
+    Some((id.created_seq?.into(), id.seq?.into()))
+}
+
+pub(crate) fn encode_peers(peers: &[(u8, u64)]) -> Vec<proto::PeerLogPosition> {
+    let peer = |(drive_index, position): &(u8, u64)| proto::PeerLogPosition {
+        drive_index: (*drive_index).into(),
+        log_position: *position,
+    };
+    peers.iter().map(peer).collect()
+}
+
+pub(crate) fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u8, u64)> {
+    let peer = |peer: &proto::PeerLogPosition| {
+        Some((u8::try_from(peer.drive_index).ok()?, peer.log_position))
+    };
+    peers.iter().filter_map(peer).collect()
+}
+
+impl From<&WatermarkUpdate> for proto::Watermarks {
+    fn from(watermarks: &WatermarkUpdate) -> Self {
+        let mark = |mark: &CommitWatermark| proto::CommitWatermark {
+            slot: mark.slot.number().into(),
+            epoch: mark.epoch.as_u64(),
+            committed: mark.committed,
+            complete: mark.complete,
+        };
+        let floor = |(slot, epoch): &(Slot, Epoch)| {
+            let (slot, epoch) = (*slot, *epoch);
+            Fence { slot, epoch }.into()
+        };
+        Self {
+            marks: watermarks.watermarks.iter().map(mark).collect(),
+            floors: watermarks.floors.iter().map(floor).collect(),
+            peers: encode_peers(&watermarks.peer_positions),
+        }
+    }
+}
+
+pub(crate) fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<WatermarkUpdate> {
+    let mark = |mark: &proto::CommitWatermark| {
+        Some(CommitWatermark {
+            slot: decode_slot(mark.slot)?,
+            epoch: Epoch::from_u64(mark.epoch),
+            committed: mark.committed,
+            complete: mark.complete,
+        })
+    };
+    let floor = |floor: &proto::Fence| decode_fence(*floor).map(|floor| (floor.slot, floor.epoch));
+    Some(WatermarkUpdate {
+        watermarks: watermarks.marks.iter().map(mark).collect::<Option<_>>()?,
+        floors: watermarks.floors.iter().map(floor).collect::<Option<_>>()?,
+        peer_positions: decode_peers(&watermarks.peers),
+    })
+}
+
+/// A drive's status, and why it is offline.
+pub(crate) fn encode_status(status: Status) -> (proto::Status, String) {
+    let status = match status {
+        Status::Online => proto::Status::Online,
+        Status::Rebuilding => proto::Status::Rebuilding,
+        Status::ReadOnly => proto::Status::ReadOnly,
+        Status::Full => proto::Status::Full,
+        Status::Offline(reason) => return (proto::Status::Offline, reason.to_string()),
+    };
+    (status, String::new())
+}
+
+pub(crate) fn decode_status(status: proto::Status, reason: String) -> Status {
+    match status {
+        proto::Status::Online => Status::Online,
+        proto::Status::Rebuilding => Status::Rebuilding,
+        proto::Status::ReadOnly => Status::ReadOnly,
+        proto::Status::Full => Status::Full,
+        proto::Status::Offline => Status::Offline(reason.into()),
+    }
+}

@@ -1,0 +1,317 @@
+//! A drive of another node keeps the contract of drives, and goes offline with its node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
+    Fence, Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage,
+    ShardReader, ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
+};
+use tokio::time::sleep;
+use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
+
+use crate::tests::{SEED, TWO, TestNode, connect_peers, start_node};
+use crate::{Admission, Peers, RemoteDrive};
+
+pub(crate) fn identity(drive: u8) -> Identity {
+    Identity {
+        deployment: DeploymentId::from_bytes([1; 16]),
+        drive: DriveId::from_bytes([drive; 16]),
+        pool: 0,
+        set: 0,
+        drive_index: 0,
+    }
+}
+
+async fn wait_for_status(drive: &RemoteDrive, condition: impl Fn(&Status) -> bool) {
+    while !condition(&drive.status()) {
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn records_request() -> RecordsRequest {
+    let key = ObjectKey::parse("key").unwrap();
+    RecordsRequest {
+        raise_fence: None,
+        slot: Slot::new(1),
+        record_key: Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
+        selector: VersionSelector::All,
+    }
+}
+
+/// A drive behind the wire. Its small store, which the wire does not offer, is the twin's own.
+struct RemoteTestDrive {
+    remote: Arc<RemoteDrive>,
+    memory_drive: MemoryDrive,
+}
+
+impl Drive for RemoteTestDrive {
+    fn identity(&self) -> Identity {
+        self.remote.identity()
+    }
+    fn status(&self) -> Status {
+        self.remote.status()
+    }
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        self.remote.commit(commit)
+    }
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.remote.read_records(request)
+    }
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        self.remote.scan(scan)
+    }
+    fn mark_committed(&self, watermarks: WatermarkUpdate) {
+        self.remote.mark_committed(watermarks);
+    }
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.remote.discard(discard)
+    }
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        self.remote.stage(data, record_key)
+    }
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        self.remote.read_shards(files)
+    }
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        self.memory_drive.meta_write(writes)
+    }
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        self.memory_drive.meta_scan(prefix)
+    }
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        self.remote.log_positions()
+    }
+}
+
+/// Each drive has a seat of its own on one node.
+struct RemoteDriveFactory {
+    node: TestNode,
+    peers: Arc<Peers>,
+    memory_drives: Vec<MemoryDrive>,
+}
+
+impl RemoteDriveFactory {
+    async fn connect(&self, memory_drive: &MemoryDrive) -> Arc<dyn Drive> {
+        let remote = self.peers.drive(TWO, memory_drive.identity());
+        wait_for_status(&remote, |status| *status == Status::Online).await;
+        let memory_drive = memory_drive.clone();
+        Arc::new(RemoteTestDrive {
+            remote,
+            memory_drive,
+        })
+    }
+}
+
+impl DriveFactory for RemoteDriveFactory {
+    async fn create(&mut self) -> Arc<dyn Drive> {
+        let number = self.memory_drives.len();
+        let identity = Identity {
+            set: u16::try_from(number).unwrap(),
+            ..identity(2)
+        };
+        let memory_drive = MemoryDrive::new(identity.clone(), number as u64);
+        let pos = (identity.pool, identity.set, identity.drive_index);
+        self.node
+            .server
+            .attach_drive(pos, Arc::new(memory_drive.clone()));
+        self.memory_drives.push(memory_drive);
+        self.connect(&self.memory_drives[number]).await
+    }
+
+    async fn reopen(&mut self, _: Arc<dyn Drive>) -> Arc<dyn Drive> {
+        let memory_drive = self.memory_drives.last().unwrap();
+        memory_drive.crash();
+        self.connect(memory_drive).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_drive_passes_conformance_suite() {
+    let node = start_node(&SEED).await;
+    let peers = connect_peers(&SEED, &node.address);
+    let memory_drives = Vec::new();
+    run_conformance_suite(&mut RemoteDriveFactory {
+        node,
+        peers,
+        memory_drives,
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn drive_goes_offline_and_returns_with_its_node() {
+    let node = start_node(&SEED).await;
+    let attach = |node: &TestNode| {
+        let memory_drive = MemoryDrive::new(identity(2), 0);
+        node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    };
+    attach(&node);
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    assert!(
+        matches!(drive.status(), Status::Offline(_)),
+        "not heard yet"
+    );
+    assert_eq!(drive.identity(), identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    assert_eq!(drive.identity(), identity(2));
+    let address = node.address.clone();
+    drop(node);
+    let stopped_at = Instant::now();
+    wait_for_status(&drive, |status| matches!(status, Status::Offline(_))).await;
+    assert!(stopped_at.elapsed() < Duration::from_secs(3));
+    let result = drive.read_records(records_request()).await;
+    assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
+    let restarted = crate::tests::start_node_at(&SEED, &address).await;
+    attach(&restarted);
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn drive_is_offline_while_node_is_unresponsive() {
+    let node = start_node(&SEED).await;
+    node.server
+        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
+    let (address, stalled) = crate::tests::stallable_proxy(&node.address).await;
+    let peers = connect_peers(&SEED, &address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    stalled.send_replace(true);
+    let stalled_at = Instant::now();
+    wait_for_status(&drive, |status| matches!(status, Status::Offline(_))).await;
+    assert!(stalled_at.elapsed() < Duration::from_secs(3));
+    stalled.send_replace(false);
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+}
+
+#[tokio::test]
+async fn replacement_drive_rejects_requests_for_its_predecessor() {
+    let node = start_node(&SEED).await;
+    node.server
+        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    node.server
+        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(3), 0)));
+    // The caller believes the first is there until it is told otherwise.
+    if drive.identity() == identity(2) {
+        let result = drive.read_records(records_request()).await;
+        let reason = "another drive has its seat".into();
+        assert_eq!(result, Err(Error::Offline(reason)));
+    }
+    while drive.identity() != identity(3) {
+        sleep(Duration::from_millis(5)).await;
+    }
+    assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
+}
+
+fn admitted(drive: u8, index: u64) -> BTreeMap<(u16, u16, u8), Admission> {
+    let admission = Admission {
+        drive: Some(identity(drive).drive),
+        membership_epoch: Epoch::new(0, index),
+    };
+    [((0, 0, 0), admission)].into()
+}
+
+#[tokio::test]
+async fn replaced_drive_is_treated_as_offline() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    let peers = connect_peers(&SEED, &node.address);
+    peers.admissions().set(admitted(2, 1));
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    peers.admissions().set(admitted(3, 2));
+    assert!(matches!(drive.status(), Status::Offline(_)));
+    let result = drive.read_records(records_request()).await;
+    assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    node.server.admissions().set(admitted(2, 5));
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    for (index, accepted) in [(0, true), (4, false), (5, true), (6, true)] {
+        peers.admissions().set(admitted(2, index));
+        let mut request = records_request();
+        assert_eq!(
+            drive.read_records(request.clone()).await.is_ok(),
+            accepted,
+            "{index}"
+        );
+        request.raise_fence = Some(Fence {
+            slot: request.slot,
+            epoch: Epoch::new(0, 1),
+        });
+        assert_eq!(drive.read_records(request).await, Ok(Vec::new()), "{index}");
+    }
+}
+
+#[tokio::test]
+async fn rebuilding_drive_rejects_quorum_reads() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    node.server
+        .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    memory_drive.inject_fault(Fault::Rebuilding);
+    if drive.status() == Status::Online {
+        let result = drive.read_records(records_request()).await;
+        assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
+    }
+    wait_for_status(&drive, |status| *status == Status::Rebuilding).await;
+    assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn stopping_node_serves_reads_but_gets_no_new_shards() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    node.server.advertise_read_only();
+    wait_for_status(&drive, |status| *status == Status::ReadOnly).await;
+    assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
+    let stage = drive.stage(DataId::from_bytes([5; 16]), records_request().record_key);
+    assert_eq!(stage.await.err(), Some(Error::ReadOnly));
+}
+
+#[tokio::test]
+async fn full_drive_fails_staging() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    node.server
+        .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(TWO, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    memory_drive.inject_fault(Fault::Full);
+    let data = DataId::from_bytes([5; 16]);
+    let mut stage = drive
+        .stage(data, records_request().record_key)
+        .await
+        .unwrap();
+    let frames = Bytes::from(vec![0; 1 << 20]);
+    let result = loop {
+        if let Err(error) = stage.append(frames.clone()).await {
+            break error;
+        }
+    };
+    assert_eq!(result, Error::Full);
+}

@@ -1,0 +1,311 @@
+//! Small requests to one node. They travel together: a message takes along what waits by
+//! the time that it is sent, so that a request costs little when there are many.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{self, Stream};
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use crate::bulk;
+use crate::channel::{Channel, Client, Connection, NotSent};
+use crate::proto;
+use crate::proto::mux_request::Op;
+use crate::proto::mux_response::Outcome;
+
+/// What travels together is no longer than that, unless it is one by itself.
+const BATCH_LEN_MAX: usize = 1 << 20;
+/// Requests at once, those included that nobody waits for any more.
+const PENDING_MAX: usize = 16 << 10;
+
+/// What a request is answered with, in one piece or several.
+type MuxResult = Result<Vec<Outcome>, Status>;
+
+/// The conversation with a node, begun anew when it broke off.
+#[derive(Default)]
+pub(crate) struct MuxClient(Mutex<Option<Arc<MuxSession>>>);
+
+impl Drop for MuxClient {
+    fn drop(&mut self) {
+        if let Some(session) = self.0.get_mut().take() {
+            session.close(&Status::cancelled("the node is forgotten"));
+        }
+    }
+}
+
+impl MuxClient {
+    /// The conversation that goes on, or a new one. That waits for connections that are being made, and
+    /// for no others.
+    pub(crate) fn session(&self, calls: &Channel, reads: &Channel) -> Arc<MuxSession> {
+        let mut current = self.0.lock();
+        if let Some(current) = current.as_ref().filter(|current| !current.has_ended()) {
+            return Arc::clone(current);
+        }
+        let new = Arc::new(MuxSession::default());
+        tokio::spawn(run_session(
+            calls.client(),
+            reads.connection(),
+            Arc::clone(&new),
+        ));
+        *current = Some(Arc::clone(&new));
+        new
+    }
+
+    /// Sends what waits for something to travel with.
+    pub(crate) fn flush(&self) {
+        if let Some(current) = &*self.0.lock() {
+            current.send_waker.wake();
+        }
+    }
+}
+
+pub(crate) fn not_sent_status(unsent: NotSent) -> Status {
+    Status::from_error(Box::new(unsent))
+}
+
+/// Questions and who waits for their answers.
+#[derive(Default)]
+pub(crate) struct MuxSession {
+    state: Mutex<SessionState>,
+    /// The message that is to be sent next.
+    send_waker: AtomicWaker,
+}
+
+#[derive(Default)]
+struct SessionState {
+    last_id: u64,
+    queue: Vec<proto::MuxRequest>,
+    pending: HashMap<u64, PendingRequest>,
+    ended: bool,
+}
+
+struct PendingRequest {
+    sender: oneshot::Sender<MuxResult>,
+    parts: Vec<Outcome>,
+}
+
+impl MuxSession {
+    pub(crate) fn has_ended(&self) -> bool {
+        self.state.lock().ended
+    }
+
+    /// Asks one thing.
+    pub(crate) async fn call(&self, op: Op) -> MuxResult {
+        let (sender, receiver) = oneshot::channel();
+        let parts = Vec::new();
+        self.enqueue(op, Some(PendingRequest { sender, parts }))?;
+        // Who ends the conversation tells everybody first.
+        let closed = |_| Err(Status::cancelled("the conversation ended"));
+        receiver.await.unwrap_or_else(closed)
+    }
+
+    /// Tells one thing that is not answered; returns its number.
+    pub(crate) fn send_one_way(&self, op: Op) -> Result<u64, Status> {
+        self.enqueue(op, None)
+    }
+
+    fn enqueue(&self, op: Op, waiter: Option<PendingRequest>) -> Result<u64, Status> {
+        let mut state = self.state.lock();
+        if state.ended || state.pending.len() >= PENDING_MAX {
+            return Err(not_sent_status(NotSent("the node is not heard now".into())));
+        }
+        // None has 0, which releases carry: one that was not sent must not speak for a question that was.
+        state.last_id += 1;
+        let id = state.last_id;
+        state.pending.extend(waiter.map(|waiter| (id, waiter)));
+        let op = Some(op);
+        state.queue.push(proto::MuxRequest { id, op });
+        drop(state);
+        self.send_waker.wake();
+        Ok(id)
+    }
+
+    /// Releases what was held by that number. There is no hurry: it travels with what is asked next.
+    pub(crate) fn unpin(&self, pin_id: u64) {
+        let mut state = self.state.lock();
+        if !state.ended {
+            let op = Some(Op::Unpin(pin_id));
+            state.queue.push(proto::MuxRequest { id: 0, op });
+        }
+    }
+
+    fn dispatch_responses(&self, responses: impl IntoIterator<Item = proto::MuxResponse>) {
+        let mut state = self.state.lock();
+        let mut done = Vec::new();
+        for response in responses {
+            let id = response.id;
+            let failure = match response.outcome {
+                Some(Outcome::Error(error)) => Some(error.into()),
+                Some(part) => {
+                    if let Some(waiter) = state.pending.get_mut(&id) {
+                        waiter.parts.push(part);
+                    }
+                    if response.more {
+                        continue;
+                    }
+                    None
+                }
+                None => Some(Status::failed_precondition("an answer of another release")),
+            };
+            let waiter = state.pending.remove(&id);
+            done.extend(waiter.map(|waiter| (waiter, failure)));
+        }
+        drop(state);
+        for (waiter, failure) in done {
+            let response = failure.map_or(Ok(waiter.parts), Err);
+            // Who gave up wants no answer.
+            let _ = waiter.sender.send(response);
+        }
+    }
+
+    /// Tells all who wait, and most of all those whose question was never sent.
+    fn close(&self, reason: &Status) {
+        let mut state = self.state.lock();
+        state.ended = true;
+        let (queue, mut pending) = (
+            std::mem::take(&mut state.queue),
+            std::mem::take(&mut state.pending),
+        );
+        drop(state);
+        self.send_waker.wake();
+        for request in queue {
+            if let Some(waiter) = pending.remove(&request.id) {
+                let reason = NotSent(reason.message().into());
+                let _ = waiter.sender.send(Err(not_sent_status(reason)));
+            }
+        }
+        for waiter in pending.into_values() {
+            let reason = Status::new(reason.code(), reason.message());
+            let _ = waiter.sender.send(Err(reason));
+        }
+    }
+}
+
+async fn run_session(
+    calls: impl Future<Output = Result<Client, NotSent>>,
+    reads: impl Future<Output = Result<Connection, NotSent>>,
+    session: Arc<MuxSession>,
+) {
+    let exchange = async {
+        let reads = reads.await.map_err(not_sent_status)?;
+        let open_request = stream::iter([proto::FramesRequest {}]);
+        let mut frames =
+            bulk::call::<_, proto::MuxResponse>(reads, bulk::FRAMES_PATH, open_request).await?;
+        let requests = RequestStream {
+            session: Arc::clone(&session),
+            frame_stream_id: frames.next().await?.map_or(0, |first| first.id),
+        };
+        let mut calls = calls.await.map_err(not_sent_status)?;
+        let mut responses = calls.ask(requests).await?.into_inner();
+        // Side by side: frames take a while to read. The end of one is the end of both.
+        let mut receivers = JoinSet::new();
+        let receiver = Arc::clone(&session);
+        receivers.spawn(async move {
+            while let Some(responses) = responses.message().await? {
+                receiver.dispatch_responses(responses.responses);
+            }
+            Ok(())
+        });
+        let receiver = Arc::clone(&session);
+        receivers.spawn(async move {
+            while let Some(response) = frames.next().await? {
+                receiver.dispatch_responses([response]);
+            }
+            Ok(())
+        });
+        let ended = receivers.join_next().await.and_then(Result::ok);
+        ended.unwrap_or_else(|| Err(Status::cancelled("nobody hears the answers")))
+    };
+    let ended: Result<(), Status> = exchange.await;
+    let closed_by_peer = || Status::cancelled("the node ended the conversation");
+    session.close(&ended.err().unwrap_or_else(closed_by_peer));
+}
+
+/// Takes as many from the front as one message may carry.
+pub(crate) fn take_batch<M: Message>(queue: &mut Vec<M>) -> Vec<M> {
+    let mut len = 0;
+    let fits = queue.iter().take_while(|message| {
+        let first = len == 0;
+        len += message.encoded_len();
+        first || len <= BATCH_LEN_MAX
+    });
+    let rest = queue.split_off(fits.count());
+    std::mem::replace(queue, rest)
+}
+
+/// What is asked, as messages.
+struct RequestStream {
+    session: Arc<MuxSession>,
+    /// The stream by which frames come, until it was named.
+    frame_stream_id: u64,
+}
+
+impl Stream for RequestStream {
+    type Item = proto::RequestBatch;
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<proto::RequestBatch>> {
+        self.session.send_waker.register(context.waker());
+        let mut state = self.session.state.lock();
+        if state.queue.is_empty() {
+            return match state.ended {
+                true => Poll::Ready(None),
+                false => Poll::Pending,
+            };
+        }
+        let requests = take_batch(&mut state.queue);
+        drop(state);
+        let frame_stream_id = std::mem::take(&mut self.frame_stream_id);
+        Poll::Ready(Some(proto::RequestBatch {
+            requests,
+            frame_stream_id,
+        }))
+    }
+}
+
+impl From<Status> for proto::ErrorStatus {
+    fn from(status: Status) -> Self {
+        Self {
+            code: i32::from(status.code()).try_into().unwrap_or(0),
+            message: status.message().to_owned(),
+            details: status.details().to_vec().into(),
+        }
+    }
+}
+
+impl From<proto::ErrorStatus> for Status {
+    fn from(error: proto::ErrorStatus) -> Self {
+        let code = i32::try_from(error.code).unwrap_or(0);
+        Self::with_details(code.into(), error.message, error.details)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::channel::as_not_sent;
+
+    /// An errand that surely was not sent is sent again (rule 9).
+    #[test]
+    fn sent_request_is_never_reported_as_not_sent() {
+        let session = MuxSession::default();
+        let mut pending = Box::pin(session.call(Op::Unpin(1)));
+        assert!((&mut pending).now_or_never().is_none());
+        assert_eq!(take_batch(&mut session.state.lock().queue).len(), 1);
+        session.unpin(2);
+        session.close(&Status::unavailable("cut"));
+        let reason = pending.now_or_never().unwrap().unwrap_err();
+        assert!(as_not_sent(&reason).is_none(), "{reason}");
+    }
+}

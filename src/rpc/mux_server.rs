@@ -1,0 +1,336 @@
+//! The small requests of another node, answered as each is done.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use drive::{Commit, Discard, Drive, Error, RecordKey, RecordsRequest, Status};
+use futures_util::Stream;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Sleep, sleep};
+use tonic::{Status as GrpcStatus, Streaming};
+use types::DriveId;
+
+use crate::codec;
+use crate::drive_error::error_to_status;
+use crate::mux_client::take_batch;
+use crate::pages;
+use crate::proto;
+use crate::proto::mux_request::Op;
+use crate::proto::mux_response::Outcome;
+use crate::server::RpcServer;
+use crate::service::NodeService;
+use crate::shard_pins::ShardPins;
+
+/// Requests of one node that are under way at once; more wait in the connection.
+const IN_FLIGHT_MAX: usize = 4096;
+/// How long an answer may wait for others.
+const BATCH_DELAY: Duration = Duration::from_millis(1);
+
+/// The drive that a request is for.
+pub(crate) struct TargetDrive {
+    pub(crate) drive: Arc<dyn Drive>,
+    id: DriveId,
+    for_quorum: bool,
+}
+
+impl TargetDrive {
+    pub(crate) fn find(
+        server: &RpcServer,
+        to: Option<proto::DriveTarget>,
+    ) -> Result<Self, GrpcStatus> {
+        let read =
+            |to: proto::DriveTarget| Some((codec::decode_position(to.position?)?, to.drive?, to));
+        let (pos, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
+        let for_quorum = to.for_quorum;
+        // An older release names none.
+        if for_quorum
+            && (1..server.admissions().get(pos).membership_epoch.as_u64())
+                .contains(&to.membership_epoch)
+        {
+            let reason = "its set has admitted a drive of which this node has not heard";
+            return Err(error_to_status(&Error::Offline(reason.into())));
+        }
+        let drive = server.drive(pos).ok_or_else(|| {
+            let (pool, set, drive_index) = pos;
+            let reason = format!("no drive at pool {pool}, set {set}, place {drive_index} yet");
+            error_to_status(&Error::Offline(reason.into()))
+        })?;
+        let id = id.into();
+        let target = Self {
+            drive,
+            id,
+            for_quorum,
+        };
+        target.check()?;
+        Ok(target)
+    }
+
+    /// Refuses if another drive sits there, or one whose answer is no vote and would be taken for
+    /// one. To be asked again once there is an answer: the drive may have left its seat before it
+    /// was asked.
+    pub(crate) fn check(&self) -> Result<(), GrpcStatus> {
+        let offline = |reason: &str| Err(error_to_status(&Error::Offline(reason.into())));
+        if self.drive.identity().drive != self.id {
+            return offline("another drive has its seat");
+        }
+        if self.for_quorum && self.drive.status() == Status::Rebuilding {
+            return offline("it joins, and does not vote");
+        }
+        Ok(())
+    }
+}
+
+/// A message that this release cannot read. Nothing is done.
+pub(crate) fn malformed_request() -> GrpcStatus {
+    GrpcStatus::failed_precondition("a message of another release")
+}
+
+pub(crate) fn parse_record_key(bytes: &bytes::Bytes) -> Result<Arc<RecordKey>, GrpcStatus> {
+    codec::decode_record_key(bytes).ok_or_else(malformed_request)
+}
+
+type ResponseFuture = Pin<Box<dyn Future<Output = Vec<proto::MuxResponse>> + Send>>;
+
+/// The answers to what a node asks, as many in a message as there are by then.
+pub(crate) struct ResponseStream {
+    session: NodeService,
+    requests: Streaming<proto::RequestBatch>,
+    /// Whether nothing more is asked.
+    ended: bool,
+    in_flight: FuturesUnordered<ResponseFuture>,
+    pins: ShardPins,
+    /// Answers that are not sent yet, and for how long more others may join them.
+    ready: Vec<proto::MuxResponse>,
+    batch_timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl ResponseStream {
+    pub(crate) fn new(session: NodeService, requests: Streaming<proto::RequestBatch>) -> Self {
+        Self {
+            session,
+            requests,
+            ended: false,
+            in_flight: FuturesUnordered::new(),
+            pins: ShardPins::default(),
+            ready: Vec::new(),
+            batch_timer: None,
+        }
+    }
+
+    /// Begins with what was asked meanwhile. Ready if there was something, or nothing will follow.
+    fn poll_requests(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.ended || self.in_flight.len() >= IN_FLIGHT_MAX {
+            return Poll::Pending;
+        }
+        match ready!(Pin::new(&mut self.requests).poll_next(context)) {
+            Some(Ok(message)) => {
+                let NodeService { server, from } = &self.session;
+                if message.frame_stream_id > 0 {
+                    self.pins
+                        .attach_stream(server, *from, message.frame_stream_id);
+                }
+                for request in message.requests {
+                    self.start_request(request);
+                }
+            }
+            // Who asked is gone, and hears no answer.
+            Some(Err(_)) | None => self.ended = true,
+        }
+        Poll::Ready(())
+    }
+
+    /// Files are held at once: what is asked next may take them away.
+    fn start_request(&mut self, request: proto::MuxRequest) {
+        let id = request.id;
+        match request.op {
+            Some(Op::Pin(pin)) => self.pins.pin(&self.session.server, id, pin),
+            Some(Op::Unpin(pin_id)) => self.pins.unpin(pin_id),
+            Some(Op::Read(read)) => {
+                let status = self.pins.read(id, read).err();
+                self.ready.extend(status.map(|status| proto::MuxResponse {
+                    id,
+                    more: false,
+                    outcome: Some(Outcome::Error(status.into())),
+                }));
+            }
+            _ => {
+                let response = handle_request(self.session.clone(), request);
+                self.in_flight.push(Box::pin(response));
+            }
+        }
+    }
+
+    /// Whether to wait for others: the drives of a node are done with a commit soon after each other, and
+    /// whoever asked needs most of them.
+    fn should_delay_batch(&mut self, context: &mut Context<'_>) -> bool {
+        let is_commit =
+            |response: &proto::MuxResponse| matches!(response.outcome, Some(Outcome::Commit(_)));
+        if self.in_flight.is_empty() || !self.ready.iter().all(is_commit) {
+            return false;
+        }
+        let timer = self
+            .batch_timer
+            .get_or_insert_with(|| Box::pin(sleep(BATCH_DELAY)));
+        timer.as_mut().poll(context).is_pending()
+    }
+}
+
+impl Stream for ResponseStream {
+    type Item = Result<proto::ResponseBatch, GrpcStatus>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while self.poll_requests(context).is_ready() {}
+        while let Poll::Ready(Some(responses)) = Pin::new(&mut self.in_flight).poll_next(context) {
+            self.ready.extend(responses);
+        }
+        if self.ready.is_empty() {
+            return match self.ended && self.in_flight.is_empty() {
+                true => Poll::Ready(None),
+                false => Poll::Pending,
+            };
+        }
+        if self.should_delay_batch(context) {
+            return Poll::Pending;
+        }
+        self.batch_timer = None;
+        let responses = take_batch(&mut self.ready);
+        Poll::Ready(Some(Ok(proto::ResponseBatch { responses })))
+    }
+}
+
+async fn handle_request(
+    session: NodeService,
+    mux_request: proto::MuxRequest,
+) -> Vec<proto::MuxResponse> {
+    let (server, id) = (&session.server, mux_request.id);
+    let responses = match mux_request.op {
+        Some(Op::Commit(request)) => commit(server, request).await,
+        Some(Op::Records(request)) => read_records(server, request).await,
+        Some(Op::MarkCommitted(request)) => mark_committed(server, request),
+        Some(Op::Discard(request)) => discard(server, request).await,
+        Some(Op::Call(request)) => {
+            let response = session.dispatch_call(request).await;
+            response.map(|response| vec![Outcome::Call(response)])
+        }
+        Some(Op::Pin(_) | Op::Read(_) | Op::Unpin(_)) | None => Err(malformed_request()),
+    };
+    let responses = responses.unwrap_or_else(|status| vec![Outcome::Error(status.into())]);
+    let last = responses.len().saturating_sub(1);
+    let response = |(index, response)| proto::MuxResponse {
+        id,
+        more: index < last,
+        outcome: Some(response),
+    };
+    responses.into_iter().enumerate().map(response).collect()
+}
+
+type OpResult = Result<Vec<Outcome>, GrpcStatus>;
+
+async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let read = |record: proto::Record| {
+        codec::decode_record(codec::decode_header(record.header.as_ref()?)?, record)
+    };
+    let commit = Commit {
+        fence: request
+            .fence
+            .and_then(codec::decode_fence)
+            .ok_or_else(malformed_request)?,
+        record_key: parse_record_key(&request.record_key)?,
+        record: request
+            .record
+            .and_then(read)
+            .ok_or_else(malformed_request)?,
+        inline: request.inline,
+    };
+    let watermarks = request.watermarks.as_ref().map(codec::decode_watermarks);
+    let watermarks = watermarks
+        .map(|read| read.ok_or_else(malformed_request))
+        .transpose()?;
+    let has_watermarks = watermarks.is_some();
+    if let Some(watermarks) = watermarks {
+        target.drive.mark_committed(watermarks);
+    }
+    let committed = target.drive.commit(commit).await;
+    let committed = committed.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    let peers = match has_watermarks {
+        true => codec::encode_peers(&target.drive.log_positions().1),
+        false => Vec::new(),
+    };
+    let log_position = committed.position;
+    Ok(vec![Outcome::Commit(proto::CommitResponse {
+        log_position,
+        peers,
+    })])
+}
+
+async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpResult {
+    let raise = request.raise_fence.map(codec::decode_fence);
+    // A holder hears of an admission from the drive's fence, and then goes on.
+    let skip_epoch_check = |to| proto::DriveTarget {
+        membership_epoch: 0,
+        ..to
+    };
+    let to = match raise {
+        Some(_) => request.target.map(skip_epoch_check),
+        None => request.target,
+    };
+    let target = TargetDrive::find(server, to)?;
+    let slot = proto::Fence {
+        slot: request.slot,
+        epoch: 0,
+    };
+    let records = target.drive.read_records(RecordsRequest {
+        raise_fence: raise
+            .map(|read| read.ok_or_else(malformed_request))
+            .transpose()?,
+        slot: codec::decode_fence(slot)
+            .ok_or_else(malformed_request)?
+            .slot,
+        record_key: parse_record_key(&request.record_key)?,
+        selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
+    });
+    let records = records.await.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    Ok(pages::split_records(records)
+        .into_iter()
+        .map(Outcome::Records)
+        .collect())
+}
+
+fn mark_committed(server: &RpcServer, request: proto::MarkCommittedRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let watermarks = request
+        .watermarks
+        .as_ref()
+        .and_then(codec::decode_watermarks);
+    target
+        .drive
+        .mark_committed(watermarks.ok_or_else(malformed_request)?);
+    Ok(vec![Outcome::Done(true)])
+}
+
+async fn discard(server: &RpcServer, request: proto::DiscardRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let records = request.records.into_iter().map(codec::decode_record_id);
+    let discarded = target.drive.discard(Discard {
+        fence: request
+            .fence
+            .and_then(codec::decode_fence)
+            .ok_or_else(malformed_request)?,
+        record_key: parse_record_key(&request.record_key)?,
+        records: records
+            .collect::<Option<_>>()
+            .ok_or_else(malformed_request)?,
+        keep: codec::decode_files(&request.keep).ok_or_else(malformed_request)?,
+    });
+    discarded.await.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    Ok(vec![Outcome::Done(true)])
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,106 @@
+//! Answers of many rows, in messages that are none of them large.
+
+use drive::{DriveRecords, Error, ScanPage};
+use prost::Message;
+
+use crate::codec;
+use crate::proto;
+
+/// A message is closed once it holds that many bytes.
+const PAGE_LEN: usize = 1 << 20;
+/// Rows of a scan in one message: heads only, so that they stay far below the largest one.
+const SCAN_RECORDS_MAX: usize = 4096;
+
+pub(crate) fn split_records(records: DriveRecords) -> Vec<proto::RecordsResponse> {
+    let mut pages = vec![proto::RecordsResponse::default()];
+    let mut len = 0;
+    for record in records {
+        let record = proto::StoredRecord::from(record);
+        if len >= PAGE_LEN {
+            pages.push(proto::RecordsResponse::default());
+            len = 0;
+        }
+        len += record.encoded_len();
+        if let Some(page) = pages.last_mut() {
+            page.records.push(record);
+        }
+    }
+    pages
+}
+
+/// Adds what a message holds.
+pub(crate) fn append_records(
+    records: &mut DriveRecords,
+    page: proto::RecordsResponse,
+) -> Result<(), Error> {
+    for record in page.records {
+        records.push(codec::decode_stored_record(record).ok_or(MALFORMED_RESPONSE)?);
+    }
+    Ok(())
+}
+
+pub(crate) fn split_scan(page: ScanPage) -> Vec<proto::ScanResponse> {
+    let mut names = bytes::Bytes::from(page.key_bytes);
+    let mut pages = Vec::new();
+    while names.len() > PAGE_LEN {
+        let names = names.split_to(PAGE_LEN);
+        pages.push(proto::ScanResponse {
+            names,
+            ..proto::ScanResponse::default()
+        });
+    }
+    let mut last = proto::ScanResponse {
+        names,
+        ..proto::ScanResponse::default()
+    };
+    for records in page.records.chunks(SCAN_RECORDS_MAX) {
+        if !last.records.is_empty() {
+            pages.push(std::mem::take(&mut last));
+        }
+        last.records = records.iter().map(proto::ScanRecord::from).collect();
+    }
+    last.next = page.next.map(Into::into);
+    pages.push(last);
+    pages
+}
+
+/// Adds what a message holds. Names come before the rows that lie in them.
+pub(crate) fn append_scan(merged: &mut ScanPage, page: proto::ScanResponse) -> Result<(), Error> {
+    if merged.key_bytes.is_empty() {
+        merged.key_bytes = page.names.into();
+    } else {
+        merged.key_bytes.extend_from_slice(&page.names);
+    }
+    merged.records.reserve(page.records.len());
+    for record in &page.records {
+        let record = codec::decode_scan_record(record, merged.key_bytes.len());
+        merged.records.push(record.ok_or(MALFORMED_RESPONSE)?);
+    }
+    merged.next = page.next.map(Into::into);
+    Ok(())
+}
+
+/// An answer that this release cannot read. It says nothing of what is stored.
+pub(crate) const MALFORMED_RESPONSE: Error = Error::Io(std::io::ErrorKind::InvalidData);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_scan_page_is_split_and_reassembled() {
+        let page = ScanPage {
+            key_bytes: vec![7; 3 * PAGE_LEN + 5],
+            records: Vec::new(),
+            next: Some(vec![1]),
+        };
+        let pieces = split_scan(page.clone());
+        assert_eq!(pieces.len(), 4);
+        let mut merged = ScanPage::default();
+        for piece in pieces {
+            assert!(piece.encoded_len() < 2 * PAGE_LEN);
+            append_scan(&mut merged, piece).unwrap();
+        }
+        assert_eq!((merged.key_bytes, merged.next), (page.key_bytes, page.next));
+    }
+}

@@ -1,0 +1,379 @@
+//! A drive of another node.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::Status as GrpcStatus;
+use types::DataId;
+
+use crate::admissions::{Admission, AdmittedDrives};
+use crate::channel::{Channel, Client};
+use crate::codec;
+use crate::drive_error::{Interner, status_to_error};
+use crate::node_client::PeerClient;
+use crate::pages::{self, MALFORMED_RESPONSE};
+use crate::proto;
+use crate::proto::mux_request::Op;
+use crate::proto::mux_response::Outcome;
+use crate::reader::RemoteReader;
+use crate::server::DrivePosition;
+use crate::stage::RemoteStage;
+use crate::watermarks::PendingWatermarks;
+
+/// How long a drive may take for what needs its disk.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it may take for the rest.
+pub(crate) const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A drive of another node. Its status and positions are those last heard, a fraction of a second
+/// ago; it is offline while its node does not answer.
+///
+/// A request is made when its future is first polled. One that is given up may still happen. The small
+/// store of a drive is its own node's alone: both requests for it fail.
+pub struct RemoteDrive {
+    pub(crate) inner: Arc<DriveClient>,
+}
+
+/// What all requests to a remote drive share.
+pub(crate) struct DriveClient {
+    pub(crate) node: Arc<PeerClient>,
+    pub(crate) position: DrivePosition,
+    pub(crate) interner: Arc<Interner>,
+    admissions: Arc<AdmittedDrives>,
+    cached: Mutex<CachedState>,
+    pub(crate) watermarks: PendingWatermarks,
+}
+
+/// What was last heard of the drive.
+struct CachedState {
+    identity: Identity,
+    status: Status,
+    log_position: u64,
+    peers: Vec<(u8, u64)>,
+    /// It acknowledged something since it was last asked how it fares.
+    committed_since_poll: bool,
+}
+
+impl CachedState {
+    /// How it fares, if it is the drive that the ledger has there.
+    fn status(&self, admission: Admission) -> Status {
+        match &self.status {
+            Status::Offline(reason) => Status::Offline(Arc::clone(reason)),
+            _ if admission.excludes(self.identity.drive) => {
+                Status::Offline("it is not the drive that was admitted to its seat".into())
+            }
+            status => status.clone(),
+        }
+    }
+}
+
+impl DriveClient {
+    pub(crate) fn new(
+        node: Arc<PeerClient>,
+        expected: Identity,
+        interner: Arc<Interner>,
+        admissions: Arc<AdmittedDrives>,
+    ) -> Arc<Self> {
+        let reason = format!("node {} was not heard yet", node.id);
+        Arc::new(Self {
+            node,
+            position: (expected.pool, expected.set, expected.drive_index),
+            interner,
+            admissions,
+            cached: Mutex::new(CachedState {
+                identity: expected,
+                status: Status::Offline(reason.into()),
+                log_position: 0,
+                peers: Vec::new(),
+                committed_since_poll: false,
+            }),
+            watermarks: PendingWatermarks::default(),
+        })
+    }
+
+    /// Its node is asked how it fares: what it acknowledges from now on may be newer than the answer.
+    pub(crate) fn on_poll_start(&self) {
+        self.cached.lock().committed_since_poll = false;
+    }
+
+    /// The drive cannot be reached.
+    pub(crate) fn mark_offline(&self, reason: &str) {
+        self.cached.lock().status = Status::Offline(reason.into());
+    }
+
+    /// Takes over what its node says of it.
+    pub(crate) fn update_state(&self, state: &proto::DriveState) {
+        let (Some(drive), Some(deployment)) = (state.drive, state.deployment) else {
+            return self.mark_offline("its node says nothing that this release can read");
+        };
+        let peers = codec::decode_peers(&state.peers);
+        let mut cached = self.cached.lock();
+        if cached.identity.drive != drive.into() {
+            self.watermarks.clear();
+            cached.committed_since_poll = false;
+        }
+        cached.identity.drive = drive.into();
+        cached.identity.deployment = deployment.into();
+        cached.status = codec::decode_status(state.status(), state.offline_reason.clone());
+        if !cached.committed_since_poll {
+            cached.log_position = state.log_position;
+            cached.peers = peers;
+        }
+    }
+
+    /// Takes over what a commit was answered with.
+    fn record_commit(&self, response: &proto::CommitResponse) {
+        let mut cached = self.cached.lock();
+        cached.committed_since_poll = true;
+        cached.log_position = cached.log_position.max(response.log_position);
+        for (drive_index, position) in codec::decode_peers(&response.peers) {
+            match cached
+                .peers
+                .iter_mut()
+                .find(|(cached, _)| *cached == drive_index)
+            {
+                Some((_, cached)) => *cached = position.max(*cached),
+                None => cached.peers.push((drive_index, position)),
+            }
+        }
+    }
+
+    /// Whom a request is for, by what its caller can know now: it takes the answer of a drive that is
+    /// no more than joining for no vote.
+    pub(crate) fn target(&self) -> Result<proto::DriveTarget, Error> {
+        let admission = self.admissions.get(self.position);
+        let cached = self.cached.lock();
+        if let Status::Offline(reason) = cached.status(admission) {
+            return Err(Error::Offline(reason));
+        }
+        Ok(proto::DriveTarget {
+            position: Some(self.position.into()),
+            drive: Some(cached.identity.drive.to_bytes().into()),
+            for_quorum: cached.status != Status::Rebuilding,
+            membership_epoch: admission.membership_epoch.as_u64(),
+        })
+    }
+
+    pub(crate) fn map_status(&self, status: &GrpcStatus) -> Error {
+        status_to_error(status, &self.interner)
+    }
+
+    async fn call(&self, op: Op) -> Result<Vec<Outcome>, Error> {
+        let responses = self.node.call(op).await;
+        responses.map_err(|status| self.map_status(&status))
+    }
+
+    /// A client on one of the lines to the node.
+    pub(crate) async fn client(&self, channel: &Channel) -> Result<Client, Error> {
+        let client = channel.client().await;
+        client.map_err(|unsent| Error::Offline(unsent.to_string().into()))
+    }
+
+    async fn commit(&self, commit: Commit) -> Result<Committed, Error> {
+        let target = self.target()?;
+        let in_flight = self.watermarks.take();
+        let watermarks = in_flight
+            .as_ref()
+            .and_then(|in_flight| in_flight.watermarks());
+        let responses = self.call(Op::Commit(Box::new(proto::CommitRequest {
+            // A drive that joins takes commits as others do.
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..target
+            }),
+            fence: Some(commit.fence.into()),
+            record_key: codec::encode_record_key(&commit.record_key),
+            record: Some(codec::encode_record(&commit.record)),
+            inline: commit.inline,
+            watermarks: watermarks.map(proto::Watermarks::from),
+        })));
+        let responses = responses.await?;
+        let Some(Outcome::Commit(response)) = responses.first() else {
+            return Err(MALFORMED_RESPONSE);
+        };
+        self.record_commit(response);
+        if let Some(in_flight) = in_flight {
+            in_flight.acknowledge();
+        }
+        let position = response.log_position;
+        Ok(Committed { position })
+    }
+
+    async fn read_records(&self, request: RecordsRequest) -> Result<DriveRecords, Error> {
+        let target = Some(self.target()?);
+        let pages = self.call(Op::Records(proto::RecordsRequest {
+            target,
+            raise_fence: request.raise_fence.map(proto::Fence::from),
+            slot: request.slot.number().into(),
+            record_key: codec::encode_record_key(&request.record_key),
+            selector: Some(request.selector.into()),
+        }));
+        let mut records = DriveRecords::new();
+        for page in pages.await? {
+            let Outcome::Records(page) = page else {
+                return Err(MALFORMED_RESPONSE);
+            };
+            pages::append_records(&mut records, page)?;
+        }
+        Ok(records)
+    }
+
+    async fn scan(&self, scan: Scan) -> Result<ScanPage, Error> {
+        let target = Some(self.target()?);
+        let mut client = self.client(&self.node.calls).await?;
+        let pages = client.scan(proto::ScanRequest {
+            target,
+            start: Bytes::copy_from_slice(&scan.start),
+            prefix: scan.prefix.into(),
+            delimiter: scan.delimiter.map(|bytes| Bytes::copy_from_slice(&bytes)),
+            selector: Some(scan.selector.into()),
+            records_max: u64::try_from(scan.max_records).unwrap_or(u64::MAX),
+        });
+        let pages = pages.await.map_err(|status| self.map_status(&status))?;
+        let mut pages = pages.into_inner();
+        let mut merged = ScanPage::default();
+        while let Some(page) = pages.message().await.transpose() {
+            pages::append_scan(
+                &mut merged,
+                page.map_err(|status| self.map_status(&status))?,
+            )?;
+        }
+        // Who reads on would ask for ever.
+        match merged.next.as_ref().is_some_and(|next| *next <= scan.start) {
+            true => Err(MALFORMED_RESPONSE),
+            false => Ok(merged),
+        }
+    }
+
+    async fn discard(&self, discard: Discard) -> Result<(), Error> {
+        let target = self.target()?;
+        let records = discard.records.into_iter().map(proto::RecordId::from);
+        let done = self.call(Op::Discard(proto::DiscardRequest {
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..target
+            }),
+            fence: Some(discard.fence.into()),
+            record_key: codec::encode_record_key(&discard.record_key),
+            records: records.collect(),
+            keep: codec::encode_files(&discard.keep),
+        }));
+        done.await.map(|_| ())
+    }
+
+    /// Tells what waits to be told, if no commit takes it along.
+    pub(crate) async fn flush_watermarks(&self) -> Result<(), Error> {
+        if self.watermarks.is_empty() {
+            return Ok(());
+        }
+        let target = self.target()?;
+        let (watermarks, version) = self.watermarks.snapshot();
+        let sent = self.call(Op::MarkCommitted(proto::MarkCommittedRequest {
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..target
+            }),
+            watermarks: Some((&watermarks).into()),
+        }));
+        sent.await?;
+        self.watermarks.acknowledge(version);
+        Ok(())
+    }
+}
+
+impl RemoteDrive {
+    /// Asks, and does not wait for longer than that.
+    fn with_timeout<T: Send + 'static, F>(
+        &self,
+        time_limit: Duration,
+        request: impl FnOnce(Arc<DriveClient>) -> F + Send + 'static,
+    ) -> DriveFuture<T>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        // The future is made in its box, which would else have room for it twice.
+        let inner = Arc::clone(&self.inner);
+        Box::pin(async move {
+            let response = timeout(time_limit, request(inner)).await;
+            response.unwrap_or(Err(Error::Timeout))
+        })
+    }
+}
+
+impl Drive for RemoteDrive {
+    fn identity(&self) -> Identity {
+        self.inner.cached.lock().identity.clone()
+    }
+
+    fn status(&self) -> Status {
+        let admission = self.inner.admissions.get(self.inner.position);
+        self.inner.cached.lock().status(admission)
+    }
+
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        self.with_timeout(
+            DISK_TIMEOUT,
+            |inner| async move { inner.commit(commit).await },
+        )
+    }
+
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.with_timeout(DISK_TIMEOUT, |inner| async move {
+            inner.read_records(request).await
+        })
+    }
+
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        self.with_timeout(DISK_TIMEOUT, |inner| async move { inner.scan(scan).await })
+    }
+
+    fn mark_committed(&self, watermarks: WatermarkUpdate) {
+        self.inner.watermarks.add(watermarks);
+    }
+
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.with_timeout(
+            DISK_TIMEOUT,
+            |inner| async move { inner.discard(discard).await },
+        )
+    }
+
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        // That of a node which retires would take it, and be counted on.
+        if self.status() == Status::ReadOnly {
+            return Box::pin(async { Err(Error::ReadOnly) });
+        }
+        self.with_timeout(CONTROL_TIMEOUT, move |inner| async move {
+            let stage = RemoteStage::begin(inner, data, &record_key).await?;
+            Ok(Box::new(stage) as Box<dyn ShardStager>)
+        })
+    }
+
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        Box::new(RemoteReader::new(&self.inner, files))
+    }
+
+    fn meta_write(&self, _: Vec<MetaWrite>) -> DriveFuture<()> {
+        Box::pin(async { Err(METADATA_UNSUPPORTED) })
+    }
+
+    fn meta_scan(&self, _: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        Box::pin(async { Err(METADATA_UNSUPPORTED) })
+    }
+
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        let cached = self.inner.cached.lock();
+        (cached.log_position, cached.peers.clone())
+    }
+}
+
+/// The small store of a drive is its node's own.
+const METADATA_UNSUPPORTED: Error = Error::Io(std::io::ErrorKind::Unsupported);

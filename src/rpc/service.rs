@@ -1,0 +1,190 @@
+//! One other node's requests.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use drive::{Drive, Scan};
+use futures_util::stream::{self, Stream};
+use hyper::body::Incoming;
+use tonic::body::Body;
+use tonic::{Request, Response, Status as GrpcStatus, Streaming};
+use tracing::{Instrument, Span};
+use types::{NodeId, RequestId};
+
+use crate::bulk::{self, MessageReader};
+use crate::codec;
+use crate::drive_error::error_to_status;
+use crate::mux_server::{ResponseStream, TargetDrive, malformed_request, parse_record_key};
+use crate::pages;
+use crate::proto;
+use crate::proto::node_server::Node;
+use crate::proto::stage_request::Step;
+use crate::server::{DrivePosition, RpcServer, Service};
+
+/// An answer, or the request that is for others.
+type BulkResult = Result<http::Response<Body>, http::Request<Incoming>>;
+type GrpcResult<T> = Result<Response<T>, GrpcStatus>;
+type GrpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, GrpcStatus>> + Send>>;
+
+/// What one connection may ask of the host.
+#[derive(Clone)]
+pub(crate) struct NodeService {
+    pub(crate) server: Arc<RpcServer>,
+    pub(crate) from: NodeId,
+}
+
+impl NodeService {
+    /// Has a service of the node answer.
+    pub(crate) async fn dispatch_call(
+        &self,
+        call: proto::CallRequest,
+    ) -> Result<proto::CallResponse, GrpcStatus> {
+        let proto::CallRequest {
+            service,
+            body,
+            request_id,
+        } = call;
+        let service = Service::from_number(service)
+            .ok_or_else(|| GrpcStatus::failed_precondition(format!("no service {service}")))?;
+        let handler = self.server.service(service);
+        let handler = handler.ok_or_else(|| GrpcStatus::failed_precondition("starting"))?;
+        let span = request_id.map_or_else(Span::none, |request_id| {
+            handler.span(RequestId::new(request_id))
+        });
+        // In a task of its own: a caller that gives up resets the stream, and what was begun must not
+        // end half-way.
+        let response = tokio::spawn(handler.handle_call(self.from, body).instrument(span)).await;
+        let response = response.map_err(|error| GrpcStatus::internal(error.to_string()))?;
+        let body = response.map_err(|rejection| GrpcStatus::failed_precondition(rejection.0))?;
+        Ok(proto::CallResponse { body })
+    }
+
+    /// Answers what concerns the bytes of shards. Gives back the rest.
+    pub(crate) async fn try_bulk(&self, request: http::Request<Incoming>) -> BulkResult {
+        match request.uri().path() {
+            bulk::FRAMES_PATH => Ok(bulk::streaming_response(
+                self.server.frame_streams.open(self.from),
+            )),
+            bulk::STAGE_PATH => match self.stage(MessageReader::new(request.into_body())).await {
+                Ok(staged) => Ok(bulk::streaming_response(stream::iter([staged]))),
+                Err(status) => Ok(status.into_http()),
+            },
+            _ => Err(request),
+        }
+    }
+
+    async fn stage(
+        &self,
+        mut steps: MessageReader<proto::StageRequest>,
+    ) -> Result<proto::StageResponse, GrpcStatus> {
+        let Some(Step::Begin(begin)) = steps.next().await?.and_then(|first| first.step) else {
+            return Err(malformed_request());
+        };
+        let _staging = self.server.staging.subscribe();
+        let target = TargetDrive::find(&self.server, begin.target)?;
+        let data = begin.data_id.ok_or_else(malformed_request)?.into();
+        let stage = target
+            .drive
+            .stage(data, parse_record_key(&begin.record_key)?);
+        let mut stage = stage.await.map_err(|error| error_to_status(&error))?;
+        while let Some(step) = steps.next().await? {
+            match step.step {
+                Some(Step::Frames(frames)) => {
+                    let appended = stage.append(frames).await;
+                    appended.map_err(|error| error_to_status(&error))?;
+                }
+                Some(Step::Finish(_)) => {
+                    let staged = stage
+                        .finish()
+                        .await
+                        .map_err(|error| error_to_status(&error))?;
+                    target.check()?;
+                    return Ok(proto::StageResponse {
+                        data_id: Some(staged.data.to_bytes().into()),
+                        len: staged.len,
+                    });
+                }
+                Some(Step::Begin(_)) | None => return Err(malformed_request()),
+            }
+        }
+        Err(GrpcStatus::cancelled("given up"))
+    }
+}
+
+fn stream_response<T: Send + 'static>(messages: Vec<T>) -> GrpcResult<GrpcStream<T>> {
+    let messages = stream::iter(messages.into_iter().map(Ok));
+    Ok(Response::new(Box::pin(messages)))
+}
+
+#[tonic::async_trait]
+impl Node for NodeService {
+    async fn call(&self, request: Request<proto::CallRequest>) -> GrpcResult<proto::CallResponse> {
+        self.dispatch_call(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
+    async fn tell(
+        &self,
+        request: Request<Streaming<proto::CallRequest>>,
+    ) -> GrpcResult<proto::CallResponse> {
+        let mut messages = request.into_inner();
+        while let Some(message) = messages.message().await? {
+            // Nobody listens for a refusal either.
+            let _ = self.dispatch_call(message).await;
+        }
+        Ok(Response::new(proto::CallResponse::default()))
+    }
+
+    async fn drives(&self, _: Request<proto::DrivesRequest>) -> GrpcResult<proto::DrivesResponse> {
+        let state = |(pos, drive): (DrivePosition, Arc<dyn Drive>)| {
+            // The status last: a drive that took the seat in between is no voter by what is told.
+            let (log_position, peers) = drive.log_positions();
+            let identity = drive.identity();
+            let (status, reason) = codec::encode_status(self.server.advertised_status(&*drive));
+            proto::DriveState {
+                position: Some(pos.into()),
+                deployment: Some(identity.deployment.to_bytes().into()),
+                drive: Some(identity.drive.to_bytes().into()),
+                status: status.into(),
+                offline_reason: reason,
+                log_position,
+                peers: codec::encode_peers(&peers),
+            }
+        };
+        let drives = self
+            .server
+            .advertised_drives()
+            .into_iter()
+            .map(state)
+            .collect();
+        Ok(Response::new(proto::DrivesResponse { drives }))
+    }
+
+    type AskStream = ResponseStream;
+
+    async fn ask(
+        &self,
+        request: Request<Streaming<proto::RequestBatch>>,
+    ) -> GrpcResult<ResponseStream> {
+        let responses = ResponseStream::new(self.clone(), request.into_inner());
+        Ok(Response::new(responses))
+    }
+
+    type ScanStream = GrpcStream<proto::ScanResponse>;
+
+    async fn scan(&self, request: Request<proto::ScanRequest>) -> GrpcResult<Self::ScanStream> {
+        let request = request.into_inner();
+        let target = TargetDrive::find(&self.server, request.target)?;
+        let page = target.drive.scan(Scan {
+            start: request.start.into(),
+            prefix: request.prefix.into(),
+            delimiter: request.delimiter.map(|bytes| bytes[..].into()),
+            selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
+            max_records: usize::try_from(request.records_max).map_err(|_| malformed_request())?,
+        });
+        let page = page.await.map_err(|error| error_to_status(&error))?;
+        target.check()?;
+        stream_response(pages::split_scan(page))
+    }
+}

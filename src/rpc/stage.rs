@@ -1,0 +1,113 @@
+//! A shard file that is written on another node.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{DriveFuture, Error, RecordKey, ShardStager, StagedShard};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use types::DataId;
+
+use crate::bulk;
+use crate::channel::NotSent;
+use crate::codec;
+use crate::pages::MALFORMED_RESPONSE;
+use crate::proto;
+use crate::proto::stage_request::Step;
+use crate::remote_drive::DriveClient;
+
+/// How long the drive may be behind.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Steps that wait for the connection.
+const QUEUE_LEN: usize = 2;
+/// Longer frames travel in pieces.
+const CHUNK_LEN_MAX: usize = 2 << 20;
+
+/// A shard file being written on another node. What the drive says against it comes with the next
+/// append, or at the end.
+pub(crate) struct RemoteStage {
+    steps: mpsc::Sender<proto::StageRequest>,
+    task: JoinHandle<Result<StagedShard, Error>>,
+}
+
+impl RemoteStage {
+    pub(crate) async fn begin(
+        drive: Arc<DriveClient>,
+        data: DataId,
+        record_key: &RecordKey,
+    ) -> Result<Self, Error> {
+        let begin = Step::Begin(proto::BeginStage {
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..drive.target()?
+            }),
+            data_id: Some(data.to_bytes().into()),
+            record_key: codec::encode_record_key(record_key),
+        });
+        let unsent = |unsent: NotSent| Error::Offline(unsent.0);
+        let connection = drive.node.writes.connection().await.map_err(unsent)?;
+        let (steps, requests) = mpsc::channel(QUEUE_LEN);
+        let task = tokio::spawn(async move {
+            let staged = async {
+                let requests = ReceiverStream::new(requests);
+                let mut response =
+                    bulk::call::<_, proto::StageResponse>(connection, bulk::STAGE_PATH, requests)
+                        .await?;
+                response.next().await
+            };
+            match staged.await {
+                Ok(Some(proto::StageResponse { len, .. })) => Ok(StagedShard { data, len }),
+                Ok(None) => Err(MALFORMED_RESPONSE),
+                Err(status) => Err(drive.map_status(&status)),
+            }
+        });
+        let mut stage = Self { steps, task };
+        stage.send(begin).await?;
+        Ok(stage)
+    }
+
+    /// Hands a step over, or says why the other end wants no more.
+    async fn send(&mut self, step: Step) -> Result<(), Error> {
+        let step = proto::StageRequest { step: Some(step) };
+        match timeout(STAGE_TIMEOUT, self.steps.send(step)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err(self.wait_result().await.err().unwrap_or(Error::Timeout)),
+            Err(_) => Err(Error::Timeout),
+        }
+    }
+
+    async fn wait_result(&mut self) -> Result<StagedShard, Error> {
+        match timeout(STAGE_TIMEOUT, &mut self.task).await {
+            Ok(Ok(result)) => result,
+            // It is not known what became of the file.
+            Ok(Err(_)) | Err(_) => Err(Error::Timeout),
+        }
+    }
+}
+
+impl ShardStager for RemoteStage {
+    fn append(
+        &mut self,
+        mut frames: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
+        Box::pin(async move {
+            while frames.len() > CHUNK_LEN_MAX {
+                let chunk = frames.split_to(CHUNK_LEN_MAX);
+                self.send(Step::Frames(chunk)).await?;
+            }
+            self.send(Step::Frames(frames)).await
+        })
+    }
+
+    fn finish(mut self: Box<Self>) -> DriveFuture<StagedShard> {
+        Box::pin(async move {
+            self.send(Step::Finish(true)).await?;
+            self.wait_result().await
+        })
+    }
+}

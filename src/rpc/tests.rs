@@ -1,0 +1,387 @@
+//! Two nodes on the loopback interface.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tonic::body::Body;
+use tonic::{Code, Status};
+use types::NodeId;
+
+use crate::credentials::server_name;
+use crate::{
+    CallError, CertificateAuthority, Credentials, Peers, RpcFuture, RpcHandler, RpcRejection,
+    RpcServer, Service,
+};
+
+pub(crate) const SEED: [u8; 32] = [7; 32];
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) const ONE: NodeId = NodeId::new(1);
+pub(crate) const TWO: NodeId = NodeId::new(2);
+
+/// A node that serves.
+pub(crate) struct TestNode {
+    pub(crate) server: Arc<RpcServer>,
+    pub(crate) address: String,
+    serving: JoinHandle<()>,
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        self.serving.abort();
+    }
+}
+
+/// Serves as node two of the deployment with that seed.
+pub(crate) async fn start_node(seed: &[u8; 32]) -> TestNode {
+    start_node_at(seed, "127.0.0.1:0").await
+}
+
+pub(crate) async fn start_node_at(seed: &[u8; 32], address: &str) -> TestNode {
+    let credentials = CertificateAuthority::new(seed)
+        .unwrap()
+        .credentials(TWO)
+        .unwrap();
+    let listener = TcpListener::bind(address).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = RpcServer::new(TWO);
+    let acceptor = TlsAcceptor::from(credentials.server());
+    let serving = tokio::spawn(accept(listener, acceptor, Arc::clone(&server)));
+    TestNode {
+        server,
+        address,
+        serving,
+    }
+}
+
+async fn accept(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<RpcServer>) {
+    // Its connections end with it.
+    let mut connections = tokio::task::JoinSet::new();
+    while let Ok((stream, _)) = listener.accept().await {
+        stream.set_nodelay(true).unwrap();
+        let (acceptor, server) = (acceptor.clone(), Arc::clone(&server));
+        connections.spawn(async move {
+            if let Ok(stream) = acceptor.accept(crate::buffered_socket(stream)).await {
+                server.serve(stream).await;
+            }
+        });
+    }
+}
+
+/// A way to that address that can be made silent: then nothing gets through, and nothing closes.
+pub(crate) async fn stallable_proxy(to: &str) -> (String, watch::Sender<bool>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (stall, stalled) = watch::channel(false);
+    let to = to.to_owned();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let far = TcpStream::connect(&to).await.unwrap();
+            let (near_out, near_in) = near.into_split();
+            let (far_out, far_in) = far.into_split();
+            tokio::spawn(forward(near_out, far_in, stalled.clone()));
+            tokio::spawn(forward(far_out, near_in, stalled.clone()));
+        }
+    });
+    (address, stall)
+}
+
+async fn forward(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    mut stalled: watch::Receiver<bool>,
+) {
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(len @ 1..) = from.read(&mut buffer).await {
+        if stalled.wait_for(|stalled| !stalled).await.is_err()
+            || to.write_all(&buffer[..len]).await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+/// Node one, which knows node two by that address.
+pub(crate) fn connect_peers(seed: &[u8; 32], address: &str) -> Arc<Peers> {
+    let credentials = CertificateAuthority::new(seed)
+        .unwrap()
+        .credentials(ONE)
+        .unwrap();
+    let addresses = BTreeMap::from([(ONE, "127.0.0.1:1".to_owned()), (TWO, address.to_owned())]);
+    Peers::new(ONE, credentials, addresses)
+}
+
+/// Opens a connection as node one, and returns the accepting side's revocation signal.
+async fn connect_once(client: &Credentials, server: &Credentials) -> BoxFuture<'static, ()> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let accept = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        let mut stream = TlsAcceptor::from(server.server())
+            .accept(stream)
+            .await
+            .unwrap();
+        let revoked = server.watch_peer(stream.get_ref().1).boxed();
+        stream.write_u8(0).await.unwrap();
+        stream.flush().await.unwrap();
+        [revoked]
+    };
+    let (_, [revoked]) = tokio::join!(client.probe(TWO, &address, TIMEOUT), accept);
+    revoked
+}
+
+#[tokio::test]
+async fn retiring_a_ca_revokes_only_connections_whose_key_was_not_reissued() {
+    let both = [[8; 32], SEED].map(|seed| CertificateAuthority::new(&seed).unwrap());
+    let [new, old] = &both;
+    let [node, impostor, server] = [ONE, ONE, TWO].map(|id| old.credentials(id).unwrap());
+    let mut node_revoked = connect_once(&node, &server).await;
+    for credentials in [&node, &server] {
+        credentials.set_authorities(new, &both).unwrap();
+    }
+    drop(connect_once(&node, &server).await);
+    impostor.set_authorities(old, &both).unwrap();
+    let mut impostor_revoked = connect_once(&impostor, &server).await;
+    assert!((&mut impostor_revoked).now_or_never().is_none());
+    server.set_authorities(new, &both[..1]).unwrap();
+    assert!(impostor_revoked.now_or_never().is_some());
+    assert!((&mut node_revoked).now_or_never().is_none());
+}
+
+#[tokio::test]
+async fn retiring_a_ca_closes_outgoing_connections_with_calls_in_flight() {
+    let node = start_node(&SEED).await;
+    node.server
+        .register_service(Service::ClusterState, Arc::new(Echo::default()));
+    let credentials = CertificateAuthority::new(&SEED)
+        .unwrap()
+        .credentials(ONE)
+        .unwrap();
+    let addresses = BTreeMap::from([(TWO, node.address.clone())]);
+    let peers = Peers::new(ONE, credentials.clone(), addresses);
+    let call =
+        |request: &'static str| peers.call(TWO, Service::ClusterState, request.into(), TIMEOUT * 3);
+    let retire = async {
+        call("hello").await.unwrap();
+        let new = [CertificateAuthority::new(&[8; 32]).unwrap()];
+        credentials.set_authorities(&new[0], &new).unwrap();
+    };
+    let both = tokio::time::timeout(TIMEOUT, async { tokio::join!(call("never"), retire) });
+    assert!(both.await.unwrap().0.is_err());
+    let probe = credentials.probe(TWO, &node.address, TIMEOUT).await;
+    assert_eq!(probe, crate::Probe::OtherCa);
+}
+
+/// Says who asked, and what.
+#[derive(Default)]
+struct Echo {
+    /// Lets those go who asked to be answered late.
+    release: Arc<Notify>,
+}
+
+impl RpcHandler for Echo {
+    fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture {
+        let release = Arc::clone(&self.release);
+        Box::pin(async move {
+            match &request[..] {
+                b"late" => {
+                    release.notified().await;
+                    Ok(request)
+                }
+                b"no" => Err(RpcRejection("not today".into())),
+                b"never" => std::future::pending().await,
+                _ => Ok([from.to_string().as_bytes(), &request].concat().into()),
+            }
+        })
+    }
+}
+
+async fn call_store(
+    peers: &Peers,
+    text: &'static str,
+    time_limit: Duration,
+) -> Result<Bytes, CallError> {
+    let request = Bytes::from_static(text.as_bytes());
+    peers.call(TWO, Service::Store, request, time_limit).await
+}
+
+#[tokio::test]
+async fn call_succeeds_is_rejected_or_times_out() {
+    let node = start_node(&SEED).await;
+    let peers = connect_peers(&SEED, &node.address);
+    let early = call_store(&peers, "hello", TIMEOUT).await;
+    assert_eq!(early, Err(CallError::Rejected("starting".into())));
+    node.server
+        .register_service(Service::Store, Arc::new(Echo::default()));
+    assert_eq!(
+        call_store(&peers, "hello", TIMEOUT).await.unwrap(),
+        "1hello"
+    );
+    let rejected = call_store(&peers, "no", TIMEOUT).await;
+    assert_eq!(rejected, Err(CallError::Rejected("not today".into())));
+    let timed_out = call_store(&peers, "never", Duration::from_millis(100)).await;
+    assert!(
+        matches!(timed_out, Err(CallError::NoResponse(_))),
+        "{timed_out:?}"
+    );
+    let elsewhere = peers.call(ONE, Service::Store, Bytes::new(), TIMEOUT).await;
+    assert!(matches!(elsewhere, Err(CallError::Unreachable(_))));
+}
+
+/// Rings at every message.
+struct Notifier(Notify);
+
+impl RpcHandler for Notifier {
+    fn handle_call(&self, _: NodeId, request: Bytes) -> RpcFuture {
+        self.0.notify_one();
+        Box::pin(async { Ok(request) })
+    }
+}
+
+#[tokio::test]
+async fn one_way_messages_resume_after_node_restart() {
+    let mut node = start_node(&SEED).await;
+    let peers = connect_peers(&SEED, &node.address);
+    for _ in 0..2 {
+        let notifier = Arc::new(Notifier(Notify::new()));
+        node.server
+            .register_service(Service::Membership, Arc::clone(&notifier) as _);
+        let send = async {
+            loop {
+                peers.send_one_way(TWO, Service::Membership, Bytes::new());
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            () = notifier.0.notified() => {}
+            _ = tokio::time::timeout(TIMEOUT, send) => panic!("nothing was heard"),
+        }
+        node.serving.abort();
+        assert!((&mut node.serving).await.is_err());
+        node = start_node_at(&SEED, &node.address).await;
+    }
+}
+
+#[tokio::test]
+async fn node_with_another_ca_cannot_connect() {
+    let node = start_node(&SEED).await;
+    node.server
+        .register_service(Service::Store, Arc::new(Echo::default()));
+    let foreign = connect_peers(&[8; 32], &node.address);
+    let rejected = call_store(&foreign, "hello", TIMEOUT).await;
+    assert!(
+        matches!(rejected, Err(CallError::Unreachable(_))),
+        "{rejected:?}"
+    );
+}
+
+#[tokio::test]
+async fn incompatible_protocol_version_is_reported() {
+    let node = start_node(&SEED).await;
+    // By hand: a line would name the versions of this build.
+    let credentials = CertificateAuthority::new(&SEED)
+        .unwrap()
+        .credentials(ONE)
+        .unwrap();
+    let tls = TlsConnector::from(credentials.client());
+    let stream = TcpStream::connect(&node.address).await.unwrap();
+    let stream = TokioIo::new(tls.connect(server_name(TWO), stream).await.unwrap());
+    let (mut sender, connection) = handshake::<_, _, Body>(TokioExecutor::new(), stream)
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post("https://node-2/anything")
+        .header("x-sarsen-protocol-oldest", "5")
+        .header("x-sarsen-protocol", "6")
+        .body(Body::empty())
+        .unwrap();
+    let response = sender.send_request(request).await.unwrap();
+    let error = Status::from_header_map(response.headers()).unwrap();
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    let reason = "it speaks protocols 4 to 4, and not 5 to 6";
+    assert_eq!(error.message(), reason);
+}
+
+#[tokio::test]
+async fn call_to_stopped_node_is_reported_as_not_delivered() {
+    let node = start_node(&SEED).await;
+    node.server
+        .register_service(Service::Store, Arc::new(Echo::default()));
+    let peers = connect_peers(&SEED, &node.address);
+    let pending = tokio::spawn({
+        let peers = Arc::clone(&peers);
+        async move { call_store(&peers, "never", TIMEOUT).await }
+    });
+    assert_eq!(
+        call_store(&peers, "hello", TIMEOUT).await.unwrap(),
+        "1hello"
+    );
+    drop(node);
+    let broken = pending.await.unwrap();
+    assert!(
+        matches!(broken, Err(CallError::NoResponse(_))),
+        "{broken:?}"
+    );
+    let after_stop = call_store(&peers, "hello", TIMEOUT).await;
+    assert!(
+        matches!(after_stop, Err(CallError::Unreachable(_))),
+        "{after_stop:?}"
+    );
+}
+
+#[tokio::test]
+async fn connection_survives_many_cancelled_calls() {
+    let node = start_node(&SEED).await;
+    let echo = Echo::default();
+    let release = Arc::clone(&echo.release);
+    node.server.register_service(Service::Store, Arc::new(echo));
+    let peers = connect_peers(&SEED, &node.address);
+    assert_eq!(
+        call_store(&peers, "hello", TIMEOUT).await.unwrap(),
+        "1hello"
+    );
+    let slow_call = tokio::spawn({
+        let peers = Arc::clone(&peers);
+        async move { call_store(&peers, "late", TIMEOUT).await }
+    });
+    for _ in 0..30 {
+        let cancelled = (0..100).map(|_| call_store(&peers, "hello", Duration::ZERO));
+        join_all(cancelled).await;
+        assert_eq!(
+            call_store(&peers, "hello", TIMEOUT).await.unwrap(),
+            "1hello"
+        );
+    }
+    release.notify_one();
+    assert_eq!(slow_call.await.unwrap().unwrap(), "late");
+}
+
+#[tokio::test]
+async fn call_size_limit_is_enforced() {
+    let node = start_node(&SEED).await;
+    node.server
+        .register_service(Service::Store, Arc::new(Echo::default()));
+    let peers = connect_peers(&SEED, &node.address);
+    // The answer is longer by the number of who asks.
+    let longest = Bytes::from(vec![b'x'; Peers::CALL_LEN_MAX - 1]);
+    let response = peers.call(TWO, Service::Store, longest, TIMEOUT).await;
+    assert_eq!(response.unwrap().len(), Peers::CALL_LEN_MAX);
+    let longer = Bytes::from(vec![b'x'; Peers::CALL_LEN_MAX + 1]);
+    let unsent = peers.call(TWO, Service::Store, longer, TIMEOUT).await;
+    assert!(
+        matches!(unsent, Err(CallError::Unreachable(_))),
+        "{unsent:?}"
+    );
+}

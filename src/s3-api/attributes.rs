@@ -1,0 +1,99 @@
+//! What is told of objects besides their bytes: attributes and ACLs.
+
+use http::StatusCode;
+use http::header::LAST_MODIFIED;
+use s3_types::{
+    BucketTarget, GetObjectAttributes, ListedPart, ObjectAttributes, ObjectTarget, S3Error,
+};
+use types::Etag;
+
+use crate::handler::{S3Handler, S3Request};
+use crate::object::{find, from_stored_checksum, load_sse, with_version};
+use crate::response::S3Response;
+use crate::sse::decrypt_part_digests;
+
+pub(crate) async fn get(
+    handler: &S3Handler,
+    op: &GetObjectAttributes,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let target = (&op.bucket, &op.key, op.version);
+    let (mut found, versioned) = find(handler, req, target, "GET").await?;
+    let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
+    op.conditions
+        .check(&found.header.etag.to_string(), found.header.modified)?;
+    let object = (req.bucket(&op.bucket)?.id(), &op.key);
+    decrypt_part_digests(
+        handler,
+        object,
+        sse_mode.as_ref(),
+        &mut found.metadata.extents,
+    )?;
+    let (header, metadata) = (&found.header, &found.metadata);
+    let parts = metadata.extents.iter().filter(|extent| extent.number > 0);
+    let part = |extent: &store::Extent| ListedPart {
+        number: u32::from(extent.number),
+        modified: header.modified,
+        etag: Etag::Md5(extent.md5),
+        size: extent.plain_size(),
+        checksum: extent
+            .checksum
+            .as_ref()
+            .and_then(from_stored_checksum)
+            .map(|sum| sum.checksum),
+    };
+    let parts: Vec<ListedPart> = parts.map(part).collect();
+    let checksum = metadata.checksums.iter().find_map(from_stored_checksum);
+    let document = s3_types::object_attributes(
+        op,
+        &ObjectAttributes {
+            etag: header.etag,
+            checksum: checksum.as_ref(),
+            parts: &parts,
+            storage_class: header.class,
+            size: header.size,
+        },
+    );
+    let response = S3Response::xml(StatusCode::OK, document)
+        .with_header(LAST_MODIFIED, &s3_types::http_date(header.modified));
+    Ok(with_version(response, versioned, header.version))
+}
+
+/// The ACL of an object: its owner's, and nobody else's.
+pub(crate) async fn get_acl(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let target = (&op.bucket, &op.key, op.version);
+    let (found, versioned) = find(handler, req, target, "GET").await?;
+    let document = s3_types::access_control_policy(&handler.owner);
+    let response = S3Response::xml(StatusCode::OK, document);
+    Ok(with_version(response, versioned, found.header.version))
+}
+
+/// Takes the ACL that the object has anyway; every other one is refused.
+pub(crate) async fn put_acl(
+    handler: &S3Handler,
+    op: ObjectTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    let (req, document) = req.read_document(handler).await?;
+    s3_types::parse_acl(&document, &handler.owner)?;
+    let target = (&op.bucket, &op.key, op.version);
+    let (found, versioned) = find(handler, &req, target, "PUT").await?;
+    let response = S3Response::empty(StatusCode::OK);
+    Ok(with_version(response, versioned, found.header.version))
+}
+
+/// The same for a bucket.
+pub(crate) async fn put_bucket_acl(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (_, document) = req.read_document(handler).await?;
+    s3_types::parse_acl(&document, &handler.owner)?;
+    Ok(S3Response::empty(StatusCode::OK))
+}

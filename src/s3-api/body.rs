@@ -1,0 +1,529 @@
+//! A request's body: decoded, verified and counted as it streams into the store.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use auth::{ChunkSigner, PayloadHash, Verified};
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use iam::{Admission, map_auth_error};
+use s3_types::{
+    BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, ChecksumType, Checksummer, ChunkEvent,
+    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
+};
+use sha2::{Digest, Sha256};
+use store::{INLINE_MAX, ObjectMetadata};
+use tokio::time::{Instant, timeout_at};
+
+use crate::slow_client::SlowClientDetector;
+
+/// Documents in request bodies are no longer than this; `DeleteObjects` with a thousand keys of
+/// a kilobyte fits.
+const DOCUMENT_MAX: usize = 4 << 20;
+
+/// The longest time that a whole document, or the fields of a form, may take to arrive.
+const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Memory charged per byte of a document: for itself, its parsed form and an escaped echo.
+const DOCUMENT_MEMORY_FACTOR: usize = 8;
+
+/// How much of a form is looked through at a time.
+const FILE_PIECE_MAX: usize = 64 << 10;
+
+/// So many bytes must come before patience with a client begins anew: a byte now and then does
+/// not hold a request open for ever.
+const PROGRESS_BYTES_MIN: usize = 16 * 1024;
+
+/// How often to look whether others wait for a client that sends nothing.
+const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How a request's body arrives; shared by the request and the answer to it.
+#[derive(Clone)]
+pub(crate) struct BodyState {
+    complete: Arc<AtomicBool>,
+    idle_timeout: Duration,
+    pub(crate) admission: Arc<dyn Admission>,
+}
+
+impl BodyState {
+    pub(crate) fn new(
+        incoming: &Incoming,
+        idle_timeout: Duration,
+        admission: &Arc<dyn Admission>,
+    ) -> Self {
+        Self {
+            complete: Arc::new(AtomicBool::new(incoming.is_end_stream())),
+            idle_timeout,
+            admission: Arc::clone(admission),
+        }
+    }
+
+    /// What [`Self::is_complete`] looks at.
+    pub(crate) fn complete_flag(&self) -> &AtomicBool {
+        &self.complete
+    }
+
+    /// Whether all of the body was read.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.complete.load(Ordering::Relaxed)
+    }
+}
+
+type FrameResult = Result<Frame<Bytes>, hyper::Error>;
+
+/// How a body is framed and what proves it.
+enum BodyDecoder {
+    /// As it is, perhaps with a hash of the whole.
+    Plain { sha256: Option<([u8; 32], Sha256)> },
+    /// The file of a form, of which something was read ahead.
+    File {
+        file: Box<FormFile>,
+        buffered: Bytes,
+    },
+    /// In chunks of `aws-chunked`, perhaps each with a signature.
+    Chunked {
+        decoder: Box<ChunkedDecoder>,
+        input: Bytes,
+        chunk: Option<Box<SignedChunk>>,
+    },
+}
+
+/// The chunk under way.
+struct SignedChunk {
+    signer: ChunkSigner,
+    sha256: Sha256,
+    signature: [u8; 32],
+}
+
+/// What proves a body.
+pub(crate) struct PayloadAuth {
+    payload: PayloadHash,
+    signer: Option<ChunkSigner>,
+}
+
+impl PayloadAuth {
+    /// Of a form, whose fields tell.
+    pub(crate) const NONE: Self = Self {
+        payload: PayloadHash::Absent,
+        signer: None,
+    };
+
+    /// What a signature covers. Who has none frames and hashes a body all the same.
+    pub(crate) fn new(
+        verified: Option<&mut Verified>,
+        headers: &HeaderMap,
+    ) -> Result<Self, S3Error> {
+        let payload = match &verified {
+            Some(verified) => verified.payload(),
+            None => PayloadHash::for_anonymous(headers).map_err(|error| map_auth_error(&error))?,
+        };
+        let signer = verified.and_then(Verified::take_chunk_signer);
+        Ok(Self { payload, signer })
+    }
+}
+
+/// The decoded body of one request.
+pub(crate) struct RequestBody {
+    incoming: Incoming,
+    body_state: BodyState,
+    /// When patience with the client ends, and how many bytes move that on.
+    deadline: Instant,
+    bytes_until_reset: usize,
+    /// When a document must be complete, at whatever pace it arrives.
+    document_deadline: Instant,
+    slow_client: SlowClientDetector,
+    decoder: BodyDecoder,
+    md5: Option<[u8; 16]>,
+    declared: Option<BodyChecksum>,
+    checksummer: Option<Checksummer>,
+    trailers: Trailers,
+    /// What the version keeps; handed over when everything was verified.
+    pub(crate) metadata: ObjectMetadata,
+    size: u64,
+    is_size_declared: bool,
+    expects_continue: bool,
+}
+
+impl RequestBody {
+    /// The body of a request whose head was verified.
+    pub(crate) fn new(
+        incoming: Incoming,
+        headers: &BodyHeaders,
+        PayloadAuth { payload, signer }: PayloadAuth,
+        body_state: BodyState,
+        metadata: ObjectMetadata,
+    ) -> Result<Self, S3Error> {
+        let missing = || S3Error::from(ErrorCode::MissingContentLength);
+        // Without a length and without a body there is nothing to wait for.
+        let zero_if_empty = || incoming.is_end_stream().then_some(0);
+        let framing = match payload {
+            PayloadHash::StreamingSigned => Some(Framing::Signed),
+            PayloadHash::StreamingSignedTrailer => Some(Framing::SignedTrailer),
+            PayloadHash::StreamingUnsignedTrailer => Some(Framing::UnsignedTrailer),
+            _ => None,
+        };
+        let declared = headers.checksum;
+        let (body_decoder, size) = match framing {
+            None => {
+                let sha256 = match payload {
+                    PayloadHash::Sha256(sum) => Some((sum, Sha256::new())),
+                    _ => None,
+                };
+                (
+                    BodyDecoder::Plain { sha256 },
+                    headers
+                        .content_length
+                        .or_else(zero_if_empty)
+                        .ok_or_else(missing)?,
+                )
+            }
+            Some(framing) => {
+                let size = headers.decoded_length.ok_or_else(missing)?;
+                let trailer = match declared {
+                    Some(BodyChecksum::Trailer(algorithm)) => Some(algorithm),
+                    _ => None,
+                };
+                let chunk = signer.map(|signer| {
+                    Box::new(SignedChunk {
+                        signer,
+                        sha256: Sha256::new(),
+                        signature: [0; 32],
+                    })
+                });
+                let decoder = Box::new(ChunkedDecoder::new(framing, size, trailer));
+                (
+                    BodyDecoder::Chunked {
+                        decoder,
+                        input: Bytes::new(),
+                        chunk,
+                    },
+                    size,
+                )
+            }
+        };
+        Ok(Self {
+            incoming,
+            deadline: Instant::now() + body_state.idle_timeout,
+            bytes_until_reset: PROGRESS_BYTES_MIN,
+            document_deadline: Instant::now() + body_state.idle_timeout.min(DOCUMENT_TIMEOUT),
+            slow_client: SlowClientDetector::default(),
+            body_state,
+            decoder: body_decoder,
+            md5: headers.md5,
+            checksummer: declared.map(|checksum| Checksummer::new(checksum.algorithm())),
+            declared,
+            trailers: Trailers::default(),
+            metadata,
+            size,
+            is_size_declared: framing.is_some() || headers.content_length.is_some(),
+            expects_continue: headers.expects_continue,
+        })
+    }
+
+    /// Goes on as the file of a form, whose fields promise its checksum.
+    pub(crate) fn switch_to_form_file(
+        &mut self,
+        file: FormFile,
+        buffered: Bytes,
+        fields: &BodyHeaders,
+    ) {
+        (self.size, self.md5, self.declared) = (file.size(), fields.md5, fields.checksum);
+        self.checksummer = self
+            .declared
+            .map(|checksum| Checksummer::new(checksum.algorithm()));
+        let file = Box::new(file);
+        self.decoder = BodyDecoder::File { file, buffered };
+    }
+
+    /// Has a checksum made and kept, if none was announced.
+    pub(crate) fn ensure_checksum(&mut self, algorithm: ChecksumAlgorithm) {
+        self.checksummer
+            .get_or_insert_with(|| Checksummer::new(algorithm));
+    }
+
+    /// The bytes that will come, decoded.
+    pub(crate) fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Fails if its size was not said. To HTTP there is no body then, and an object would be emptied.
+    pub(crate) fn require_declared_size(&self) -> Result<(), S3Error> {
+        match self.is_size_declared {
+            true => Ok(()),
+            false => Err(ErrorCode::MissingContentLength.into()),
+        }
+    }
+
+    /// Whether the client said what its MD5 is.
+    pub(crate) fn has_md5(&self) -> bool {
+        self.md5.is_some()
+    }
+
+    /// Whether a client is better off if it hears of a refusal before it has sent all of this: it
+    /// waits to be asked for it, or it is long. Otherwise the bytes are on their way already, and
+    /// to refuse them unread costs the connection.
+    pub(crate) fn should_reject_early(&self) -> bool {
+        self.expects_continue || self.size > INLINE_MAX
+    }
+
+    /// Returns the next piece of a document, or of the fields of a form.
+    ///
+    /// # Errors
+    ///
+    /// `RequestTimeout` once the deadline for the whole document has passed.
+    pub(crate) async fn next_document_piece(&mut self) -> Result<Option<Bytes>, S3Error> {
+        let piece = timeout_at(self.document_deadline, store::Body::next(self)).await;
+        piece.map_err(|_| ErrorCode::RequestTimeout)?
+    }
+
+    /// All of a small document.
+    pub(crate) async fn read_document(mut self) -> Result<Bytes, S3Error> {
+        let mut document = Vec::new();
+        while let Some(piece) = self.next_document_piece().await? {
+            if document.len() + piece.len() > DOCUMENT_MAX {
+                return Err(ErrorCode::EntityTooLarge.into());
+            }
+            let memory = piece.len() * DOCUMENT_MEMORY_FACTOR;
+            self.body_state.admission.reserve_memory(memory)?;
+            document.extend_from_slice(&piece);
+        }
+        if self.md5.is_some_and(|md5| store::md5_of(&document) != md5) {
+            return Err(ErrorCode::BadDigest.into());
+        }
+        self.verify_checksum()?;
+        Ok(document.into())
+    }
+
+    /// What comes next, unless the client is too slow.
+    async fn next_frame(&mut self) -> Result<Option<FrameResult>, S3Error> {
+        let started = Instant::now();
+        loop {
+            let next_check = self
+                .deadline
+                .min(Instant::now() + CONTENTION_CHECK_INTERVAL);
+            let frame = timeout_at(next_check, self.incoming.frame()).await;
+            let waited = started.elapsed();
+            if let Ok(frame) = frame {
+                let data = frame
+                    .as_ref()
+                    .and_then(|frame| frame.as_ref().ok()?.data_ref());
+                self.slow_client.record(data.map_or(0, Bytes::len), waited);
+                return Ok(frame);
+            }
+            let should_evict =
+                self.slow_client.is_slow(waited) && self.body_state.admission.is_contended();
+            if should_evict || Instant::now() >= self.deadline {
+                return Err(ErrorCode::RequestTimeout.into());
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>, S3Error> {
+        loop {
+            match self.next_frame().await? {
+                None => {
+                    self.body_state.complete.store(true, Ordering::Relaxed);
+                    return Ok(None);
+                }
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(bytes) if bytes.is_empty() => {}
+                    Ok(bytes) => {
+                        self.record_progress(bytes.len());
+                        return Ok(Some(bytes));
+                    }
+                    Err(_) => {}
+                },
+                Some(Err(_)) => return Err(ErrorCode::IncompleteBody.into()),
+            }
+        }
+    }
+
+    /// Bytes came; enough of them renew patience.
+    fn record_progress(&mut self, bytes: usize) {
+        self.bytes_until_reset = self.bytes_until_reset.saturating_sub(bytes);
+        if self.bytes_until_reset == 0 {
+            self.bytes_until_reset = PROGRESS_BYTES_MIN;
+            self.deadline = Instant::now() + self.body_state.idle_timeout;
+        }
+    }
+
+    async fn next_piece(&mut self) -> Result<Option<Bytes>, S3Error> {
+        loop {
+            if let BodyDecoder::Plain { sha256 } = &mut self.decoder {
+                let hash = sha256.take();
+                let piece = self.receive().await?;
+                let hash = match (hash, &piece) {
+                    (Some((sum, mut hasher)), Some(piece)) => {
+                        hasher.update(piece);
+                        Some((sum, hasher))
+                    }
+                    (Some((sum, hasher)), None) => {
+                        check_sha256(&sum, hasher)?;
+                        None
+                    }
+                    (None, _) => None,
+                };
+                self.decoder = BodyDecoder::Plain { sha256: hash };
+                return Ok(piece);
+            }
+            if let BodyDecoder::File { file, buffered } = &mut self.decoder
+                && !buffered.is_empty()
+            {
+                match file.take(buffered.split_to(buffered.len().min(FILE_PIECE_MAX)))? {
+                    piece if piece.is_empty() => continue,
+                    piece => return Ok(Some(piece)),
+                }
+            }
+            if let Some(event) = self.decode()? {
+                if let Some(bytes) = self.handle_chunk_event(event)? {
+                    return Ok(Some(bytes));
+                }
+                continue;
+            }
+            match self.receive().await? {
+                Some(bytes) => {
+                    if let BodyDecoder::Chunked { input, .. }
+                    | BodyDecoder::File {
+                        buffered: input, ..
+                    } = &mut self.decoder
+                    {
+                        *input = bytes;
+                    }
+                }
+                None => {
+                    match &self.decoder {
+                        BodyDecoder::Chunked { decoder, .. } => decoder.finish()?,
+                        BodyDecoder::File { file, .. } => file.finish()?,
+                        BodyDecoder::Plain { .. } => {}
+                    }
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    fn decode(&mut self) -> Result<Option<ChunkEvent>, S3Error> {
+        match &mut self.decoder {
+            BodyDecoder::Chunked { decoder, input, .. } => decoder.next(input),
+            BodyDecoder::Plain { .. } | BodyDecoder::File { .. } => Ok(None),
+        }
+    }
+
+    /// What an event of the decoder means. Data is handed on before its signature is checked,
+    /// but nothing is committed before the end.
+    fn handle_chunk_event(&mut self, event: ChunkEvent) -> Result<Option<Bytes>, S3Error> {
+        let BodyDecoder::Chunked { chunk, .. } = &mut self.decoder else {
+            return Ok(None);
+        };
+        match event {
+            ChunkEvent::Begin { signature, .. } => {
+                if let Some(chunk) = chunk {
+                    chunk.signature = signature.ok_or(ErrorCode::SignatureDoesNotMatch)?;
+                }
+            }
+            ChunkEvent::Data(bytes) => {
+                if let Some(chunk) = chunk {
+                    chunk.sha256.update(&bytes);
+                }
+                return Ok(Some(bytes));
+            }
+            ChunkEvent::End => {
+                if let Some(chunk) = chunk {
+                    let sum = chunk.sha256.finalize_reset().into();
+                    let checked = chunk.signer.verify_chunk(&sum, &chunk.signature);
+                    checked.map_err(|error| map_auth_error(&error))?;
+                }
+            }
+            ChunkEvent::Trailers(trailers) => {
+                if let (Some(chunk), Some(signature)) = (chunk, trailers.signature) {
+                    let sum = Sha256::digest(trailers.canonical.as_bytes()).into();
+                    let checked = chunk.signer.verify_trailer(&sum, &signature);
+                    checked.map_err(|error| map_auth_error(&error))?;
+                }
+                self.trailers = trailers;
+            }
+        }
+        Ok(None)
+    }
+
+    fn verify_checksum(&mut self) -> Result<Option<Checksum>, S3Error> {
+        let computed = self.checksummer.take().map(Checksummer::finish);
+        if let (Some(declared), Some(computed)) = (self.declared, computed) {
+            declared.check(computed, &self.trailers.fields)?;
+        }
+        Ok(computed)
+    }
+}
+
+fn check_sha256(declared: &[u8; 32], hasher: Sha256) -> Result<(), S3Error> {
+    let computed: [u8; 32] = hasher.finalize().into();
+    if computed == *declared {
+        Ok(())
+    } else {
+        Err(ErrorCode::XAmzContentSHA256Mismatch.into())
+    }
+}
+
+impl store::Body for RequestBody {
+    type Error = S3Error;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
+        let piece = self.next_piece().await?;
+        if let (Some(piece), Some(checksummer)) = (&piece, &mut self.checksummer) {
+            checksummer.update(piece);
+        }
+        Ok(piece)
+    }
+
+    fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
+        if self.md5.is_some_and(|declared| declared != md5) {
+            return Err(ErrorCode::BadDigest.into());
+        }
+        let computed = self.verify_checksum()?;
+        let mut metadata = std::mem::take(&mut self.metadata);
+        metadata
+            .checksums
+            .extend(computed.map(|sum| to_stored_checksum(&ObjectChecksum::full_object(sum))));
+        Ok(metadata)
+    }
+}
+
+/// An object's checksum as the store keeps it.
+pub(crate) fn to_stored_checksum(checksum: &ObjectChecksum) -> store::Checksum {
+    store::Checksum {
+        kind: to_stored_kind(checksum.checksum.algorithm()),
+        composite: match checksum.kind {
+            ChecksumType::FullObject => None,
+            ChecksumType::Composite => u16::try_from(checksum.parts).ok(),
+        },
+        sum: checksum.checksum.as_bytes().to_vec(),
+    }
+}
+
+/// A checksum algorithm as the store names it.
+pub(crate) fn to_stored_kind(algorithm: ChecksumAlgorithm) -> store::ChecksumKind {
+    use store::ChecksumKind;
+    match algorithm {
+        ChecksumAlgorithm::Crc32 => ChecksumKind::Crc32,
+        ChecksumAlgorithm::Crc32c => ChecksumKind::Crc32c,
+        ChecksumAlgorithm::Sha1 => ChecksumKind::Sha1,
+        ChecksumAlgorithm::Sha256 => ChecksumKind::Sha256,
+        ChecksumAlgorithm::Crc64Nvme => ChecksumKind::Crc64Nvme,
+    }
+}
+
+/// The algorithm of a checksum that the store keeps.
+pub(crate) fn from_stored_kind(kind: store::ChecksumKind) -> ChecksumAlgorithm {
+    use store::ChecksumKind;
+    match kind {
+        ChecksumKind::Crc32 => ChecksumAlgorithm::Crc32,
+        ChecksumKind::Crc32c => ChecksumAlgorithm::Crc32c,
+        ChecksumKind::Sha1 => ChecksumAlgorithm::Sha1,
+        ChecksumKind::Sha256 => ChecksumAlgorithm::Sha256,
+        ChecksumKind::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
+    }
+}

@@ -1,0 +1,307 @@
+//! Buckets: intent, kept by the ledger.
+
+use auth::{Action, Resource};
+use cluster_state::{Command, Versioning};
+use http::StatusCode;
+use http::header::{CONTENT_LENGTH, LOCATION};
+use maintenance::{DeleteBucketError, delete_bucket, sync_leaseholders};
+use s3_types::{
+    BucketEncryption, BucketTarget, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket,
+    NewBucket, S3Error, TagSet, TagTarget,
+};
+use types::{BucketId, BucketName, Epoch, Timestamp};
+
+use crate::error::{map_propose_error, map_store_error};
+use crate::handler::{S3Handler, S3Request};
+use crate::response::S3Response;
+use crate::sse;
+
+pub(crate) async fn list(
+    handler: &S3Handler,
+    op: &ListBuckets,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let max = op
+        .buckets_max
+        .map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
+    let after = op.after.as_deref().unwrap_or_default();
+    let in_region = op
+        .region
+        .as_deref()
+        .is_none_or(|region| region == handler.region());
+    let (mut buckets, mut truncated) = (Vec::new(), false);
+    for (name, bucket) in req.state.buckets.iter().filter(|_| in_region) {
+        if !name.starts_with(&op.prefix) || name.as_str() <= after {
+            continue;
+        }
+        let is_visible = || BucketName::parse(name).is_ok_and(|name| req.can_see_bucket(&name));
+        if !req.ctx.decide_listed(bucket, is_visible).await? {
+            continue;
+        }
+        truncated = buckets.len() == max;
+        if truncated {
+            break;
+        }
+        let created = Timestamp::from_millis(bucket.created_ms);
+        buckets.push(ListedBucket { name, created });
+    }
+    let next = buckets
+        .last()
+        .filter(|_| truncated)
+        .map(|bucket| bucket.name);
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::bucket_list(op, &buckets, next, &handler.owner),
+    ))
+}
+
+pub(crate) async fn create(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    let (req, document) = req.read_document(handler).await?;
+    let NewBucket { region, tags } = s3_types::parse_create_bucket(&document)?;
+    if region.is_some_and(|region| !handler.accepts_region(&region)) {
+        return Err(ErrorCode::IllegalLocationConstraintException.into());
+    }
+    if !tags.is_empty() {
+        let bucket = Resource::Bucket(op.bucket.clone());
+        req.ctx
+            .authorize(&req.state, Action::PutBucketTagging, bucket)?;
+    }
+    let name = op.bucket.as_str().to_owned();
+    let location = format!("/{name}");
+    let command = Command::CreateBucket {
+        name,
+        created_ms: req.now.as_millis(),
+    };
+    let id = BucketId::from_u64(propose(handler, &req, command).await?.as_u64());
+    if !tags.is_empty() {
+        let command = tags_command(&op, &tags).for_bucket(op.bucket.as_str(), id);
+        propose(handler, &req, command).await?;
+    }
+    Ok(S3Response::empty(StatusCode::OK).with_header(LOCATION, &location))
+}
+
+/// Creates or configures a bucket, within the caller's limits.
+async fn propose(handler: &S3Handler, req: &S3Request, command: Command) -> Result<Epoch, S3Error> {
+    let principal = req.ctx.principal(&req.state);
+    let result = handler.cluster_state.propose_as(principal, command).await;
+    result.map_err(|error| map_propose_error(&error))
+}
+
+pub(crate) fn head(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    Ok(S3Response::empty(StatusCode::OK)
+        .with_header_str("x-amz-bucket-region", handler.region())
+        .with_header(CONTENT_LENGTH, "0"))
+}
+
+/// Deletes a bucket: no new object begins, then it is looked through, then it is gone or back.
+pub(crate) async fn delete(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let (cluster_state, store) = (&handler.cluster_state, &handler.store);
+    match delete_bucket(
+        cluster_state,
+        store,
+        op.bucket.as_str(),
+        bucket.id(),
+        req.now,
+    )
+    .await
+    {
+        Ok(()) => Ok(S3Response::empty(StatusCode::NO_CONTENT)),
+        Err(DeleteBucketError::NotEmpty) => Err(not_empty(bucket.versioning)),
+        Err(DeleteBucketError::Store(error)) => Err(map_store_error(&error)),
+        Err(DeleteBucketError::ClusterState(error)) => Err(map_propose_error(&error)),
+    }
+}
+
+fn not_empty(versioning: Versioning) -> S3Error {
+    match versioning {
+        Versioning::Off => ErrorCode::BucketNotEmpty.into(),
+        Versioning::Enabled | Versioning::Suspended => S3Error::new(
+            ErrorCode::BucketNotEmpty,
+            "The bucket you tried to delete is not empty. You must delete all versions in the \
+             bucket.",
+        ),
+    }
+}
+
+pub(crate) fn get_location(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::location_constraint(handler.region()),
+    ))
+}
+
+pub(crate) fn get_versioning(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    let versioning = match req.bucket(&op.bucket)?.versioning {
+        Versioning::Off => None,
+        Versioning::Enabled => Some(s3_types::Versioning::Enabled),
+        Versioning::Suspended => Some(s3_types::Versioning::Suspended),
+    };
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::versioning_configuration(versioning),
+    ))
+}
+
+pub(crate) async fn put_versioning(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (req, document) = req.read_document(handler).await?;
+    let versioning = match s3_types::parse_versioning(&document)? {
+        s3_types::Versioning::Enabled => Versioning::Enabled,
+        s3_types::Versioning::Suspended => Versioning::Suspended,
+    };
+    let command = Command::SetVersioning {
+        name: op.bucket.as_str().to_owned(),
+        versioning,
+    };
+    configure(handler, &op, &req, command).await?;
+    if versioning == Versioning::Enabled {
+        let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;
+        synced.map_err(|error| map_store_error(&error))?;
+    }
+    Ok(S3Response::empty(StatusCode::OK))
+}
+
+pub(crate) fn get_tagging(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    let tags = TagSet::new(req.bucket(&op.bucket)?.tags, TagTarget::Bucket)?;
+    if tags.is_empty() {
+        return Err(ErrorCode::NoSuchTagSet.into());
+    }
+    Ok(S3Response::xml(StatusCode::OK, s3_types::tagging(&tags)))
+}
+
+pub(crate) async fn put_tagging(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (req, document) = req.read_document(handler).await?;
+    let tags = s3_types::parse_tagging(&document, TagTarget::Bucket)?;
+    configure(handler, &op, &req, tags_command(&op, &tags)).await?;
+    Ok(S3Response::empty(StatusCode::OK))
+}
+
+pub(crate) async fn delete_tagging(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    configure(handler, op, req, tags_command(op, &TagSet::default())).await?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}
+
+fn tags_command(op: &BucketTarget, tags: &TagSet) -> Command {
+    Command::SetBucketTags {
+        name: op.bucket.as_str().to_owned(),
+        tags: tags.pairs().to_vec(),
+    }
+}
+
+/// Changes a setting of the bucket that the request was authorized for, and of no later bucket
+/// with the same name.
+pub(crate) async fn configure(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+    command: Command,
+) -> Result<(), S3Error> {
+    let command = command.for_bucket(op.bucket.as_str(), req.bucket(&op.bucket)?.id());
+    propose(handler, req, command).await.map(drop)
+}
+
+/// How new objects are encrypted whose clients say nothing.
+pub(crate) fn get_encryption(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let server_default = handler.encryption.clone().map(|default| BucketEncryption {
+        default,
+        bucket_key: None,
+    });
+    let encryption = iam::bucket_encryption(&req.bucket(&op.bucket)?).or(server_default);
+    let encryption = encryption.ok_or(ErrorCode::ServerSideEncryptionConfigurationNotFoundError)?;
+    let document = s3_types::encryption_configuration(&encryption);
+    Ok(S3Response::xml(StatusCode::OK, document))
+}
+
+pub(crate) async fn put_encryption(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?.id();
+    let (req, document) = req.read_document(handler).await?;
+    let config = s3_types::parse_encryption(&document)?;
+    sse::bucket_key(handler, &req, bucket, config.clone().into_encryption()).await?;
+    set_encryption(handler, &op, &req, Some(config)).await?;
+    Ok(S3Response::empty(StatusCode::OK))
+}
+
+pub(crate) async fn delete_encryption(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    set_encryption(handler, op, req, None).await?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}
+
+async fn set_encryption(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+    encryption: Option<BucketEncryption>,
+) -> Result<(), S3Error> {
+    let command = iam::set_encryption_command(op.bucket.as_str().to_owned(), encryption);
+    configure(handler, op, req, command).await
+}
+
+pub(crate) fn get_acl(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::access_control_policy(&handler.owner),
+    ))
+}
+
+/// There is no website to take away.
+pub(crate) fn delete_website(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}
+
+pub(crate) fn get_unset_config(
+    op: &GetAbsentConfiguration,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    Ok(S3Response::xml(StatusCode::OK, op.kind.response()?))
+}

@@ -1,0 +1,401 @@
+//! Copies: read and written again as one object or as one part of an upload, in a stream.
+
+use auth::Action;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use http::StatusCode;
+use http::header::HeaderName;
+use s3_types::{
+    Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum, S3Error,
+    UploadPartCopy,
+};
+use store::{ObjectMetadata, PutParams, PutPartParams, WriteError};
+use types::{ByteRange, RecordHeader, VersionId};
+
+use crate::body::{from_stored_kind, to_stored_checksum};
+use crate::error::map_store_error;
+use crate::handler::{S3Handler, S3Request};
+use crate::multipart::{
+    PART_MAX, checksum_spec, find_upload, part_checksum, to_part_number, upload_sse,
+};
+use crate::object::{
+    ObjectBytes, ReadStarter, from_stored_checksum, new_metadata, preconditions, store_versioning,
+    with_version,
+};
+use crate::policy::authorize_copied_tags;
+use crate::response::S3Response;
+use crate::sse::{self, EncryptingBody, SseMode};
+
+/// The largest object that one copy makes (S3 API Reference, `CopyObject`).
+const COPY_MAX: u64 = 5 << 30;
+
+const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
+
+/// A copy's source, of which the first bytes are read.
+struct SourceReader {
+    metadata: ObjectMetadata,
+    /// Its version, if its bucket ever kept any.
+    version: Option<VersionId>,
+    /// What is read of it.
+    range: ByteRange,
+    bytes: ObjectBytes,
+}
+
+impl SourceReader {
+    /// Finds a copy's source, which whoever asks must be allowed to read, checks the conditions on
+    /// it, and begins to read what `cut` says.
+    async fn open(
+        handler: &S3Handler,
+        req: &S3Request,
+        source: &CopySource,
+        select_range: impl Fn(&RecordHeader, Option<&SseMode>) -> Result<ByteRange, S3Error>,
+    ) -> Result<Self, S3Error> {
+        let action = match source.version {
+            None => Action::GetObject,
+            Some(_) => Action::GetObjectVersion,
+        };
+        let grant = req.authorize(
+            handler,
+            action,
+            (&source.bucket, &source.key, source.version),
+        );
+        let grant = grant.await?;
+        let bucket = req.bucket(&source.bucket)?;
+        let versioned = bucket.versioning != cluster_state::Versioning::Off;
+        let mut starter = ReadStarter::default();
+        loop {
+            let found = handler
+                .store
+                .find(bucket.id(), &source.key, source.version)
+                .await;
+            let found = found.map_err(|error| map_source_error(&error, source))?;
+            grant.recheck_tags(&req.ctx, source.version, &found)?;
+            let (header, mut metadata) = (found.header, found.metadata.clone());
+            let (object_ref, target) = (
+                (bucket.id(), &source.key),
+                (req, sse::SseTarget::CopySource),
+            );
+            let sse_mode = sse::for_existing(handler, object_ref, target, &metadata).await?;
+            let sse_mode = sse_mode.as_ref();
+            sse::decrypt_checksums(sse_mode, &mut metadata.checksums)?;
+            let etag = sse::decrypt_etag(handler, (bucket.id(), source.key.as_str()), header.etag);
+            let etag = etag.to_string();
+            source
+                .conditions
+                .check_copy_source(&etag, header.modified)?;
+            let range = select_range(&header, sse_mode)?;
+            if let Some(bytes) = starter.try_start(found, range, sse_mode).await? {
+                return Ok(Self {
+                    metadata,
+                    version: versioned.then_some(header.version),
+                    range,
+                    bytes,
+                });
+            }
+        }
+    }
+}
+
+fn map_source_error(error: &store::Error, source: &CopySource) -> S3Error {
+    match error {
+        store::Error::DeleteMarker { .. } if source.version.is_some() => S3Error::invalid_request(
+            "The source of a copy request may not specifically refer to a delete marker by \
+             version id.",
+        ),
+        error => map_store_error(error),
+    }
+}
+
+/// The source's bytes on their way into the copy.
+struct CopyBody {
+    bytes: ObjectBytes,
+    checksummer: Option<Checksummer>,
+    /// What the copy keeps.
+    metadata: ObjectMetadata,
+}
+
+impl store::Body for CopyBody {
+    type Error = S3Error;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
+        let piece = self.bytes.next().await.transpose();
+        let piece = piece.map_err(|error| map_store_error(&error))?;
+        if let (Some(piece), Some(checksummer)) = (&piece, &mut self.checksummer) {
+            checksummer.update(piece);
+        }
+        Ok(piece)
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
+        let mut metadata = std::mem::take(&mut self.metadata);
+        if let Some(checksummer) = self.checksummer.take() {
+            metadata.checksums = vec![to_stored_checksum(&ObjectChecksum::full_object(
+                checksummer.finish(),
+            ))];
+        }
+        Ok(metadata)
+    }
+}
+
+/// What the copy keeps of its source and of the request, and what of it is summed anew.
+fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
+    let requested = new_metadata(op.new.clone());
+    let (headers, user) = match op.metadata {
+        Directive::Copy => (source.headers, source.user),
+        Directive::Replace => (requested.headers, requested.user),
+    };
+    let tags = match op.tagging {
+        Directive::Copy => source.tags,
+        Directive::Replace => requested.tags,
+    };
+    // The copy has no parts, so a checksum over parts becomes one over the whole.
+    let composite = source.checksums.iter().find(|sum| sum.composite.is_some());
+    let recompute = op.checksum.map(|spec| spec.algorithm);
+    let recompute = recompute.or_else(|| composite.map(|sum| from_stored_kind(sum.kind)));
+    let checksums = match recompute {
+        Some(_) => Vec::new(),
+        None => source.checksums,
+    };
+    CopyBody {
+        bytes,
+        checksummer: recompute.map(Checksummer::new),
+        metadata: ObjectMetadata {
+            headers,
+            user,
+            tags,
+            checksums,
+            ..ObjectMetadata::default()
+        },
+    }
+}
+
+/// Fails if a source is too large to be copied whole.
+fn check_size(size: u64) -> Result<(), S3Error> {
+    if size <= COPY_MAX {
+        return Ok(());
+    }
+    Err(S3Error::invalid_request(format!(
+        "The specified copy source is larger than the maximum allowable size for a copy source: \
+         {COPY_MAX}"
+    )))
+}
+
+/// Of a copy, both sides are the store's.
+fn map_write_error(error: WriteError<S3Error>) -> S3Error {
+    match error {
+        WriteError::Store(error) => map_store_error(&error),
+        WriteError::Body(error) => error,
+    }
+}
+
+/// All of a source, unless it is too large, or would be copied to itself for nothing. A version
+/// that is named may become the current one that way.
+fn full_copy_range(
+    op: &CopyObject,
+    source: &RecordHeader,
+    encrypted: bool,
+) -> Result<ByteRange, S3Error> {
+    check_size(source.size)?;
+    let same = (&op.source.bucket, &op.source.key) == (&op.bucket, &op.key);
+    let changes_class = op.has_storage_class || op.new.storage_class != source.class;
+    let unchanged = op.metadata == Directive::Copy && !changes_class && !encrypted;
+    if same && op.source.version.is_none() && unchanged {
+        return Err(S3Error::invalid_request(
+            "This copy request is illegal because it is trying to copy an object to itself \
+             without changing the object's metadata, storage class, website redirect location \
+             or encryption attributes.",
+        ));
+    }
+    Ok(ByteRange::full(source.size))
+}
+
+pub(crate) async fn object(
+    handler: &S3Handler,
+    op: &CopyObject,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let select_range = |source: &RecordHeader, sse_mode: Option<&SseMode>| {
+        full_copy_range(
+            op,
+            source,
+            sse::is_changed_by_copy(handler, &bucket, req, sse_mode),
+        )
+    };
+    let source = SourceReader::open(handler, req, &op.source, select_range).await?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    let mut body = copy_body(op, source.bytes, source.metadata);
+    if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
+        Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
+    }
+    let object_ref = (bucket.id(), &op.key);
+    let mut sse_mode =
+        sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
+    let extent = (0, source.range.len());
+    let mut body = EncryptingBody::new(
+        handler,
+        (object_ref, sse_mode.as_mut()),
+        body,
+        extent,
+        false,
+    )?;
+    let put = PutParams {
+        versioning: store_versioning(bucket.versioning),
+        preconditions: preconditions(handler, object_ref, &op.conditions)?,
+        size: body.size(),
+        class: op.new.storage_class,
+        now: req.now,
+    };
+    let reservation = handler.quotas.reserve(&bucket, extent.1)?;
+    let checked = handler
+        .store
+        .check_preconditions(bucket.id(), &op.key, &put.preconditions)
+        .await;
+    checked.map_err(|error| map_store_error(&error))?;
+    let reservation = reservation.start_write(req.body_complete());
+    let written = handler
+        .store
+        .put(bucket.id(), &op.key, &put, &mut body)
+        .await;
+    reservation.finish(written.is_ok());
+    let mut written = written.map_err(map_write_error)?;
+    body.rewrap_if_outdated(written.version).await?;
+    let modified = store::Body::finished_at(&body).unwrap_or(req.now);
+    let sse_mode = sse_mode.as_ref();
+    sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
+    let checksum = written.checksums.iter().find_map(from_stored_checksum);
+    let etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
+    let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
+    let response = sse::add_headers(copy_response(document, source.version), sse_mode);
+    let versioned = bucket.versioning != cluster_state::Versioning::Off;
+    Ok(with_version(response, versioned, written.version))
+}
+
+/// The bytes of a source that become a part.
+fn part_range(op: &UploadPartCopy, size: u64) -> Result<ByteRange, S3Error> {
+    let Some(range) = op.range else {
+        check_size(size)?;
+        return Ok(ByteRange::full(size));
+    };
+    let range = range.resolve(size)?;
+    if range.len() > PART_MAX {
+        return Err(ErrorCode::EntityTooLarge.into());
+    }
+    Ok(range)
+}
+
+pub(crate) async fn part(
+    handler: &S3Handler,
+    op: &UploadPartCopy,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket_state = req.bucket(&op.bucket)?;
+    let bucket = bucket_state.id();
+    let _guard = handler.store.start_bucket_write(bucket);
+    handler.check_bucket_writable(&op.bucket, bucket)?;
+    let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
+    let number = to_part_number(op.part_number)?;
+    let select_range = |source: &RecordHeader, _: Option<&SseMode>| part_range(op, source.size);
+    let source = SourceReader::open(handler, req, &op.source, select_range).await?;
+    let object_ref = (bucket, &op.key);
+    let mut sse_mode = upload_sse(handler, object_ref, req, &upload).await?;
+    let body = CopyBody {
+        bytes: source.bytes,
+        checksummer: checksum_spec(&upload).map(|spec| Checksummer::new(spec.algorithm)),
+        metadata: ObjectMetadata::default(),
+    };
+    let extent = (number, source.range.len());
+    let mut body = EncryptingBody::new(
+        handler,
+        (object_ref, sse_mode.as_mut()),
+        body,
+        extent,
+        false,
+    )?;
+    let reservation = handler
+        .quotas
+        .reserve(&bucket_state, extent.1)?
+        .start_write(req.body_complete());
+    let put = PutPartParams {
+        number,
+        size: body.size(),
+        class: upload.header.class,
+        now: req.now,
+    };
+    let part = handler
+        .store
+        .put_part(bucket, &op.key, id, &put, &mut body)
+        .await;
+    reservation.finish(part.is_ok());
+    let mut part = part.map_err(map_write_error)?;
+    let sse_mode = sse_mode.as_ref();
+    sse::decrypt_part_digests(handler, object_ref, sse_mode, [&mut part.extent])?;
+    let document =
+        s3_types::copy_part_result(part.etag(), part.modified, part_checksum(&part).as_ref());
+    Ok(sse::add_headers(
+        copy_response(document, source.version),
+        sse_mode,
+    ))
+}
+
+/// Names the source's version, if it has one.
+fn copy_response(document: String, version: Option<VersionId>) -> S3Response {
+    let response = S3Response::xml(StatusCode::OK, document);
+    match version {
+        Some(version) => response.with_header(SOURCE_VERSION_ID, &version.to_string()),
+        None => response,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, HeaderValue, Method};
+    use s3_types::{Domains, Op};
+
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    fn upload_part_copy(range: Option<&str>) -> UploadPartCopy {
+        let mut headers = HeaderMap::new();
+        headers.insert("host", HeaderValue::from_static("localhost"));
+        headers.insert(
+            "x-amz-copy-source",
+            HeaderValue::from_static("bucket/source"),
+        );
+        if let Some(range) = range {
+            let range = HeaderValue::from_str(range).unwrap();
+            headers.insert("x-amz-copy-source-range", range);
+        }
+        let query = "partNumber=1&uploadId=u";
+        let domains = Domains::default();
+        let request =
+            s3_types::parse(&Method::PUT, "/bucket/k", query, &headers, &domains).unwrap();
+        let Op::UploadPartCopy(op) = request.op else {
+            panic!("{:?}", request.op)
+        };
+        op
+    }
+
+    #[test]
+    fn copied_part_is_limited_to_5_gib() {
+        let part_len = |range, size| {
+            let part = part_range(&upload_part_copy(range), size);
+            part.map(|range| range.len()).map_err(|error| error.code)
+        };
+        assert_eq!(part_len(None, 5 * GIB), Ok(5 * GIB));
+        assert_eq!(part_len(None, 5 * GIB + 1), Err(ErrorCode::InvalidRequest));
+        let at_limit = "bytes=1-5368709120";
+        assert_eq!(part_len(Some(at_limit), 9 * GIB), Ok(5 * GIB));
+        let over_limit = "bytes=0-5368709120";
+        assert_eq!(
+            part_len(Some(over_limit), 9 * GIB),
+            Err(ErrorCode::EntityTooLarge)
+        );
+        assert_eq!(
+            part_len(Some(over_limit), 5 * GIB),
+            Err(ErrorCode::InvalidArgument)
+        );
+    }
+}

@@ -1,0 +1,48 @@
+//! The one table from the store's and the ledger's errors to S3's.
+
+use s3_types::{ErrorCode, S3Error};
+
+/// What a store error is in S3's words.
+pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
+    use store::Error;
+    let code = match error {
+        Error::NoSuchKey | Error::DeleteMarker { .. } => ErrorCode::NoSuchKey,
+        Error::NoSuchVersion => ErrorCode::NoSuchVersion,
+        Error::NoSuchUpload => ErrorCode::NoSuchUpload,
+        Error::InvalidPart(_) => ErrorCode::InvalidPart,
+        Error::PreconditionFailed => ErrorCode::PreconditionFailed,
+        Error::Full => ErrorCode::XMinioStorageFull,
+        Error::BodyLength { .. } => ErrorCode::IncompleteBody,
+        Error::Unavailable(_) => ErrorCode::ServiceUnavailable,
+        Error::Damaged | Error::CorruptName(_) => ErrorCode::InternalError,
+    };
+    if matches!(
+        code,
+        ErrorCode::ServiceUnavailable | ErrorCode::InternalError
+    ) {
+        tracing::warn!(%error, "a request was not served");
+    }
+    code.into()
+}
+
+/// What a refused change of intent is in S3's words.
+pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error {
+    use cluster_state::{CommandError, ProposeError};
+    match error {
+        ProposeError::Rejected(CommandError::BucketExists) => {
+            ErrorCode::BucketAlreadyOwnedByYou.into()
+        }
+        ProposeError::Rejected(CommandError::NoSuchBucket) => ErrorCode::NoSuchBucket.into(),
+        ProposeError::Rejected(CommandError::BucketDeleting | CommandError::Conflict) => {
+            ErrorCode::OperationAborted.into()
+        }
+        ProposeError::Rejected(full @ (CommandError::BucketsFull | CommandError::Limit(_))) => {
+            S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
+        }
+        ProposeError::Rejected(reason) => {
+            tracing::error!(%reason, "a change of intent was refused");
+            ErrorCode::InternalError.into()
+        }
+        ProposeError::Unavailable(_) => ErrorCode::ServiceUnavailable.into(),
+    }
+}

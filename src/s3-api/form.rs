@@ -1,0 +1,209 @@
+//! `PostObject`: a form is turned into the `PutObject` that does the same, and is permitted and stored as that.
+
+use std::ops::RangeInclusive;
+
+use auth::url_encode;
+use bytes::{Buf, BytesMut};
+use http::header::LOCATION;
+use http::request::Parts;
+use http::{Method, StatusCode, Uri};
+use hyper::body::Incoming;
+use iam::{ClientConnection, RequestInfo};
+use s3_types::{
+    BodyHeaders, Document, ErrorCode, Form, FormFile, Op, Request, S3Error, TagTarget,
+    parse_tagging,
+};
+use store::{Body, ObjectMetadata};
+use tokio::sync::SemaphorePermit;
+use types::{BucketName, Etag};
+
+use crate::body::{BodyState, PayloadAuth, RequestBody};
+use crate::handler::{S3Handler, now, request_url};
+use crate::object;
+use crate::response::S3Response;
+
+/// A form up to this size is read before it is stored, so that fields may follow its file, as buttons do.
+const BUFFERED_FORM_MAX: u32 = 16 << 20;
+/// What all of those may take at once.
+pub(crate) const BUFFER_BUDGET: usize = 128 << 20;
+
+pub(crate) async fn post(
+    handler: &S3Handler,
+    (head, bucket, body_headers): (&Parts, &BucketName, &BodyHeaders),
+    client: ClientConnection,
+    (incoming, body_state): (Incoming, &BodyState),
+    info: &mut RequestInfo,
+) -> Result<S3Response, S3Error> {
+    let mut body = RequestBody::new(
+        incoming,
+        body_headers,
+        PayloadAuth::NONE,
+        body_state.clone(),
+        ObjectMetadata::default(),
+    )?;
+    let mut buffered = BytesMut::new();
+    let form = loop {
+        if let Some(form) = Form::parse(&head.headers, &buffered)? {
+            break form;
+        }
+        let piece = body.next_document_piece().await?;
+        buffered.extend_from_slice(&piece.ok_or(ErrorCode::MalformedPOSTRequest)?);
+    };
+    // The fields carry the signature, so the request has had no slot up to here. The loop repeats
+    // at most once, after a wait for the slot.
+    let (authenticated, lengths, now) = loop {
+        let now = now();
+        let authenticated = handler
+            .iam
+            .authenticate_form(&form.fields, handler.endpoint(), now)
+            .await
+            .inspect_err(|error| info.record_auth_failure(error, claimed_key(&form)))?;
+        let lengths = form.check_policy(bucket, now)?;
+        body_state
+            .admission
+            .record_identity(&authenticated.identity);
+        if !body_state.admission.acquire_slot().await? {
+            break (authenticated, lengths, now);
+        }
+    };
+    let (head, request) = to_put_request(handler, head, &form)?;
+    let declared = request.body.clone();
+    let authorized = handler.authorize_request(
+        (&head, request),
+        authenticated,
+        (client, now),
+        (None, body_state),
+        info,
+    );
+    let (Op::PutObject(op), req) = authorized.await? else {
+        return Err(ErrorCode::MalformedPOSTRequest.into());
+    };
+    req.bucket(bucket)?;
+    buffered.advance(form.file_offset);
+    let rest_len = body.size().saturating_sub(form.file_offset as u64);
+    let _permit = buffer_if_small(handler, body_state, &mut body, &mut buffered, rest_len).await?;
+    let file = FormFile::new(&form, &buffered, rest_len);
+    check_length(file.size(), &lengths)?;
+    body.switch_to_form_file(file, buffered.freeze(), &declared);
+    let (response, etag) = object::write(handler, op, &req, body).await?;
+    Ok(success_response(
+        response,
+        &form,
+        bucket,
+        etag,
+        &request_url(&head, client),
+    ))
+}
+
+/// Returns the access key that a form names.
+fn claimed_key(form: &Form) -> &str {
+    let credential = form
+        .field("x-amz-credential")
+        .or(form.field("awsaccesskeyid"));
+    credential
+        .and_then(|it| it.split('/').next())
+        .unwrap_or_default()
+}
+
+fn to_put_request(
+    handler: &S3Handler,
+    head: &Parts,
+    form: &Form,
+) -> Result<(Parts, Request), S3Error> {
+    let missing = || {
+        S3Error::new(
+            ErrorCode::InvalidArgument,
+            "Bucket POST must contain a field named 'key', before the file.",
+        )
+    };
+    let key = url_encode(form.field("key").ok_or_else(missing)?);
+    let path = format!("{}/{key}", head.uri.path().trim_end_matches('/'));
+    let mut put = head.clone();
+    put.uri = Uri::try_from(&path).map_err(|_| ErrorCode::KeyTooLongError)?;
+    put.headers = form.headers(&head.headers)?;
+    let mut request = s3_types::parse(&Method::PUT, &path, "", &put.headers, &handler.domains)?;
+    if let (Op::PutObject(op), Some(tags)) = (&mut request.op, form.field("tagging")) {
+        op.new.tags = parse_tagging(tags.as_bytes(), TagTarget::Object)?;
+    }
+    Ok((put, request))
+}
+
+/// Reads all of a form that is small enough.
+async fn buffer_if_small<'d>(
+    handler: &'d S3Handler,
+    body_state: &BodyState,
+    body: &mut RequestBody,
+    buffered: &mut BytesMut,
+    rest_len: u64,
+) -> Result<Option<SemaphorePermit<'d>>, S3Error> {
+    let Ok(len @ ..=BUFFERED_FORM_MAX) = u32::try_from(rest_len) else {
+        return Ok(None);
+    };
+    // Without room it goes on as a large one: slow clients must not keep others out.
+    let Ok(permit) = handler.form_buffer_budget.try_acquire_many(len) else {
+        return Ok(None);
+    };
+    if body_state.admission.reserve_memory(len as usize).is_err() {
+        return Ok(None);
+    }
+    buffered.reserve((len as usize).saturating_sub(buffered.len()));
+    while let Some(piece) = body.next().await? {
+        buffered.extend_from_slice(&piece);
+    }
+    Ok(Some(permit))
+}
+
+fn check_length(size: u64, allowed: &RangeInclusive<u64>) -> Result<(), S3Error> {
+    let code = match size {
+        _ if size < *allowed.start() => ErrorCode::EntityTooSmall,
+        _ if size > *allowed.end() => ErrorCode::EntityTooLarge,
+        _ => return Ok(()),
+    };
+    Err(S3Error::from(code).with_detail("ProposedSize", size.to_string()))
+}
+
+/// The answer that the form asks for, with the headers of that to a `PutObject`.
+fn success_response(
+    put: S3Response,
+    form: &Form,
+    bucket: &BucketName,
+    etag: Etag,
+    location: &str,
+) -> S3Response {
+    let (key, etag) = (form.field("key").unwrap_or_default(), format!("\"{etag}\""));
+    let redirect = form
+        .field("success_action_redirect")
+        .or(form.field("redirect"));
+    let redirect = redirect.unwrap_or_default();
+    if let Some(url) = Uri::try_from(redirect)
+        .ok()
+        .filter(|url| url.scheme().is_some())
+    {
+        let fragment = redirect.find('#').and_then(|at| redirect.get(at..));
+        let separator = if url.query().is_some() { '&' } else { '?' };
+        let url = format!(
+            "{url}{separator}bucket={bucket}&key={}&etag={}{}",
+            url_encode(key),
+            url_encode(&etag),
+            fragment.unwrap_or_default()
+        );
+        return S3Response::empty(StatusCode::SEE_OTHER)
+            .with_header(LOCATION, &url)
+            .with_headers_of(put);
+    }
+    let response = match form.field("success_action_status") {
+        Some("200") => S3Response::empty(StatusCode::OK),
+        Some("201") => {
+            let mut document = Document::without_namespace("PostResponse");
+            document.text("Location", location);
+            document.text("Bucket", bucket.as_str());
+            document.text("Key", key);
+            document.text("ETag", &etag);
+            S3Response::xml(StatusCode::CREATED, document.finish())
+        }
+        _ => S3Response::empty(StatusCode::NO_CONTENT),
+    };
+    response
+        .with_header(LOCATION, location)
+        .with_headers_of(put)
+}

@@ -1,0 +1,86 @@
+//! Answers that take longer than clients wait for a first byte: they begin before it is known how they end
+//! (S3 API Reference, `CopyObject`, "Response and special errors").
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::ready;
+use futures_util::stream::{self, StreamExt};
+use http::StatusCode;
+use s3_types::{Document, S3Error};
+use tokio::time::timeout;
+use tracing::Instrument;
+
+use crate::response::{BodyError, S3Response};
+
+/// Below the 30 and 60 seconds that SDKs and proxies wait. Until then an answer has its true status, and all its headers.
+const KEEP_ALIVE_DELAY: Duration = Duration::from_secs(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The answer of work that ends in an XML document; or its begin, spaces while the work goes on, and the rest.
+///
+/// A failure cuts the connection then. S3 sends an error's document, which some clients take for success: and a move deletes its source.
+pub(crate) async fn with_keep_alive(
+    work: impl Future<Output = Result<S3Response, S3Error>> + Send + 'static,
+) -> Result<S3Response, S3Error> {
+    let mut work = Box::pin(work.in_current_span());
+    if let Ok(result) = timeout(KEEP_ALIVE_DELAY, &mut work).await {
+        return result;
+    }
+    let rest = stream::unfold(Some(work), async |work| {
+        let mut work = work?;
+        Some(match timeout(KEEP_ALIVE_INTERVAL, &mut work).await {
+            Ok(result) => (work.span().in_scope(|| final_chunk(result)), None),
+            Err(_) => (Ok(Bytes::from_static(b" ")), Some(work)),
+        })
+    });
+    let declaration = stream::once(ready(Ok(Bytes::from(Document::DECLARATION))));
+    let response = S3Response::xml(StatusCode::OK, String::new());
+    Ok(response.with_unsized_stream(declaration.chain(rest).boxed()))
+}
+
+fn final_chunk(result: Result<S3Response, S3Error>) -> Result<Bytes, BodyError> {
+    let result = result.inspect_err(|error| tracing::error!(%error, "an answer breaks off"));
+    let document = result?.into_document();
+    let rest = document.strip_prefix(Document::DECLARATION.as_bytes());
+    Ok(document.slice_ref(rest.unwrap_or(&document)))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+    use s3_types::ErrorCode;
+
+    use super::*;
+
+    /// The status, and the body unless it breaks off.
+    async fn run_for(seconds: u64, fails: bool) -> Result<Option<String>, ErrorCode> {
+        let work = async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            match fails {
+                true => Err(ErrorCode::PreconditionFailed.into()),
+                false => Ok(S3Response::xml(
+                    StatusCode::OK,
+                    Document::without_namespace("A").finish(),
+                )),
+            }
+        };
+        let response = with_keep_alive(work).await.map_err(|error| error.code)?;
+        let body = response.finish().into_body().collect().await.ok();
+        Ok(body.map(|body| String::from_utf8(body.to_bytes().into()).unwrap()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_failure_aborts_body() {
+        assert_eq!(run_for(19, true).await, Err(ErrorCode::PreconditionFailed));
+        assert_eq!(run_for(21, true).await, Ok(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spaces_come_between_declaration_and_document() {
+        for (seconds, spaces) in [(19, ""), (21, ""), (36, "   ")] {
+            let document = format!("{}{spaces}<A></A>", Document::DECLARATION);
+            assert_eq!(run_for(seconds, false).await, Ok(Some(document)));
+        }
+    }
+}

@@ -1,0 +1,475 @@
+//! Multipart uploads.
+
+use http::StatusCode;
+use http::header::ETAG;
+use s3_types::{
+    AbortMultipartUpload, Checksum, ChecksumSpec, ChecksumType, CompleteMultipartUpload,
+    CompleteUploadResult, CompletedPart, CreateMultipartUpload, ErrorCode, ListParts, ListedPart,
+    S3Error, UploadDescription, UploadPart,
+};
+use store::{
+    ChecksumForm, ChecksumRequirement, CompleteParams, Extent, NewUpload, ObjectMetadata, Part,
+    PutOutput, PutPartParams, Upload, WriteError,
+};
+use types::{BucketId, Etag, ObjectKey, SequenceNumber, Timestamp};
+
+use crate::body::{from_stored_kind, to_stored_checksum, to_stored_kind};
+use crate::complete::{expected_etag, validate_completion};
+use crate::error::map_store_error;
+use crate::handler::{S3Handler, S3Request};
+use crate::object::{
+    from_stored_checksum, new_metadata, preconditions, store_versioning, with_version,
+};
+use crate::reauthorize::ReauthorizedBody;
+use crate::response::S3Response;
+use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
+use crate::upload_id::UploadId;
+
+/// The largest part (S3 User Guide, "Multipart upload limits").
+pub(crate) const PART_MAX: u64 = 5 << 30;
+/// How often a completion is judged again because a part was written anew meanwhile.
+const COMPLETE_ATTEMPTS_MAX: usize = 3;
+
+/// The checksum that an upload asks of its parts, as clients see it.
+pub(crate) fn checksum_spec(upload: &Upload) -> Option<ChecksumSpec> {
+    let spec = upload.metadata.required_checksum?;
+    Some(ChecksumSpec {
+        algorithm: from_stored_kind(spec.kind),
+        kind: match spec.form {
+            ChecksumForm::Composite => ChecksumType::Composite,
+            ChecksumForm::FullObject => ChecksumType::FullObject,
+        },
+    })
+}
+
+/// A part's checksum as clients see it.
+pub(crate) fn part_checksum(part: &Part) -> Option<Checksum> {
+    let stored = part.extent.checksum.as_ref()?;
+    Checksum::from_bytes(from_stored_kind(stored.kind), &stored.sum)
+}
+
+/// A part's number as the store counts.
+pub(crate) fn to_part_number(number: u32) -> Result<u16, S3Error> {
+    u16::try_from(number).map_err(|_| ErrorCode::InvalidArgument.into())
+}
+
+pub(crate) async fn create(
+    handler: &S3Handler,
+    op: CreateMultipartUpload,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    if !op.conditions.is_empty() {
+        let expected = preconditions(handler, (bucket.id(), &op.key), &op.conditions)?;
+        let checked = handler
+            .store
+            .check_preconditions(bucket.id(), &op.key, &expected)
+            .await;
+        checked.map_err(|error| map_store_error(&error))?;
+    }
+    let class = op.new.storage_class;
+    let spec = op.checksum.map(|spec| ChecksumRequirement {
+        kind: to_stored_kind(spec.algorithm),
+        form: match spec.kind {
+            ChecksumType::Composite => ChecksumForm::Composite,
+            ChecksumType::FullObject => ChecksumForm::FullObject,
+        },
+    });
+    let mut metadata = ObjectMetadata {
+        required_checksum: spec,
+        has_tagged_id: true,
+        ..new_metadata(op.new)
+    };
+    let sse_mode = sse::for_new_object(handler, (&bucket, &op.key), req, &mut metadata).await?;
+    let new = NewUpload {
+        metadata,
+        class,
+        now: req.now,
+    };
+    let created = handler
+        .store
+        .create_upload(bucket.id(), &op.key, &new)
+        .await;
+    let id = created.map_err(|error| map_store_error(&error))?;
+    // A re-wrap may have counted the uploads without this one, whose envelope cannot be replaced.
+    if sse_mode
+        .as_ref()
+        .is_some_and(|sse_mode| sse_mode.has_outdated_key(handler))
+    {
+        let aborted = handler
+            .store
+            .abort_upload(bucket.id(), &op.key, id, req.now)
+            .await;
+        aborted.map_err(|error| map_store_error(&error))?;
+        let reason = "The keys were rotated meanwhile. Please try again.";
+        return Err(S3Error::new(ErrorCode::ServiceUnavailable, reason));
+    }
+    let id = UploadId {
+        seq: id,
+        is_tagged: true,
+    };
+    let id = handler.upload_ids.format(bucket.id(), op.key.as_str(), id);
+    let document = s3_types::initiate_result(&op.bucket, &op.key, &id);
+    let mut response =
+        sse::add_headers(S3Response::xml(StatusCode::OK, document), sse_mode.as_ref());
+    if let Some(spec) = op.checksum {
+        response = response
+            .with_header_str("x-amz-checksum-algorithm", spec.algorithm.as_str())
+            .with_header_str("x-amz-checksum-type", spec.kind.as_str());
+    }
+    Ok(response)
+}
+
+/// Fails unless a part brings the checksum that its upload asks for. For one over the whole object it need bring none.
+fn check_part_algorithm(upload: &Upload, req: &S3Request) -> Result<(), S3Error> {
+    let Some(spec) = checksum_spec(upload) else {
+        return Ok(());
+    };
+    let declared = req.checksum().map(s3_types::BodyChecksum::algorithm);
+    let is_optional = declared.is_none() && spec.kind == ChecksumType::FullObject;
+    if declared == Some(spec.algorithm) || is_optional {
+        return Ok(());
+    }
+    Err(S3Error::invalid_request(format!(
+        "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
+        spec.algorithm.as_str().to_lowercase(),
+        declared.map_or("null".to_owned(), |declared| declared
+            .as_str()
+            .to_lowercase()),
+    )))
+}
+
+/// How an upload's parts are encrypted: the client has to bring its own key each time.
+pub(crate) async fn upload_sse(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    req: &S3Request,
+    upload: &Upload,
+) -> Result<Option<SseMode>, S3Error> {
+    let sse_mode =
+        sse::for_existing(handler, object, (req, SseTarget::Upload), &upload.metadata).await;
+    sse_mode.map_err(|error| match (error.code, &req.keys.object) {
+        (ErrorCode::InvalidRequest, None) => S3Error::invalid_request(
+            "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate \
+             encryption parameters.",
+        ),
+        (ErrorCode::AccessDenied, Some(_)) => S3Error::invalid_request(
+            "The provided encryption parameters did not match the ones used originally.",
+        ),
+        _ => error,
+    })
+}
+
+/// The upload that a request names.
+pub(crate) async fn find_upload(
+    handler: &S3Handler,
+    bucket: BucketId,
+    key: &ObjectKey,
+    id: &str,
+) -> Result<(SequenceNumber, Upload), S3Error> {
+    let id = handler.upload_ids.parse(bucket, key.as_str(), id)?;
+    let upload = handler.store.find_upload(bucket, key, id.seq).await;
+    let upload = upload.map_err(|error| map_store_error(&error))?;
+    id.check(&upload.metadata)?;
+    Ok((id.seq, upload))
+}
+
+pub(crate) async fn upload_part(
+    handler: &S3Handler,
+    op: &UploadPart,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket_state = req.bucket(&op.bucket)?;
+    let bucket = bucket_state.id();
+    let _guard = handler.store.start_bucket_write(bucket);
+    handler.check_bucket_writable(&op.bucket, bucket)?;
+    let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
+    check_part_algorithm(&upload, &req)?;
+    let now = req.now;
+    let object = (bucket, &op.key);
+    let mut sse_mode = upload_sse(handler, object, &req, &upload).await?;
+    let (req, mut body) = req.take_body(ObjectMetadata::default())?;
+    let req = &req;
+    body.require_declared_size()?;
+    if let Some(spec) = checksum_spec(&upload) {
+        body.ensure_checksum(spec.algorithm);
+    }
+    if body.size() > PART_MAX {
+        return Err(ErrorCode::EntityTooLarge.into());
+    }
+    let (number, verify_md5) = (to_part_number(op.part_number)?, body.has_md5());
+    let extent = (number, body.size());
+    let body = ReauthorizedBody { handler, req, body };
+    let mut body = EncryptingBody::new(
+        handler,
+        (object, sse_mode.as_mut()),
+        body,
+        extent,
+        verify_md5,
+    )?;
+    let reservation = handler
+        .quotas
+        .reserve(&bucket_state, extent.1)?
+        .start_write(req.body_complete());
+    let put = PutPartParams {
+        number,
+        size: body.size(),
+        class: upload.header.class,
+        now,
+    };
+    let part = handler
+        .store
+        .put_part(bucket, &op.key, id, &put, &mut body)
+        .await;
+    reservation.finish(part.is_ok());
+    let mut part = part.map_err(|error| match error {
+        WriteError::Store(error) => map_store_error(&error),
+        WriteError::Body(error) => error,
+    })?;
+    let sse_mode = sse_mode.as_ref();
+    sse::decrypt_part_digests(handler, object, sse_mode, [&mut part.extent])?;
+    let response =
+        S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{}\"", part.etag()));
+    let mut response = sse::add_headers(response, sse_mode);
+    if let Some(sum) = part_checksum(&part) {
+        response = response.with_header_str(sum.algorithm().header(), &sum.to_base64());
+    }
+    Ok(response)
+}
+
+pub(crate) async fn list_parts(
+    handler: &S3Handler,
+    op: &ListParts,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?.id();
+    let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
+    let after = to_part_number(op.part_number_marker)?;
+    let max = usize::try_from(op.parts_max).unwrap_or(0);
+    let parts = handler
+        .store
+        .list_parts(bucket, &op.key, id, after, max + 1)
+        .await;
+    let mut parts = parts.map_err(|error| map_store_error(&error))?;
+    let description = UploadDescription {
+        storage_class: upload.header.class,
+        checksum: checksum_spec(&upload),
+        // Whoever asks for none would ask for ever.
+        truncated: max > 0 && parts.len() > max,
+    };
+    parts.truncate(max);
+    // Whoever brings no key is told all but the checksums.
+    let object = (bucket, &op.key);
+    if req.keys.object.is_some() || !sse::is_sse_c(&upload.metadata) {
+        let sse_mode = upload_sse(handler, object, req, &upload).await?;
+        sse::decrypt_part_digests(handler, object, sse_mode.as_ref(), extents(&mut parts))?;
+    }
+    let listed: Vec<ListedPart> = parts.iter().map(to_listed_part).collect();
+    let document = s3_types::part_list(op, description, &listed, &handler.owner);
+    Ok(S3Response::xml(StatusCode::OK, document))
+}
+
+fn extents(parts: &mut [Part]) -> impl Iterator<Item = &mut Extent> {
+    parts.iter_mut().map(|part| &mut part.extent)
+}
+
+fn to_listed_part(part: &Part) -> ListedPart {
+    ListedPart {
+        number: u32::from(part.extent.number),
+        modified: part.modified,
+        etag: part.etag(),
+        size: part.extent.plain_size(),
+        checksum: part_checksum(part),
+    }
+}
+
+pub(crate) async fn complete(
+    handler: &S3Handler,
+    op: &CompleteMultipartUpload,
+    req: S3Request,
+    url: &str,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    let object = (bucket.id(), &op.key);
+    let conditions = preconditions(handler, object, &op.conditions)?;
+    let now = req.now;
+    let (req, document) = req.read_document(handler).await?;
+    let mut requested = s3_types::parse_complete(&document)?;
+    drop(document);
+    let presented = handler
+        .upload_ids
+        .parse(object.0, object.1.as_str(), &op.upload_id)?;
+    let (id, mut attempts) = (presented.seq, 0);
+    let mut sse_mode;
+    let written = loop {
+        attempts += 1;
+        let found = match load_with_parts(handler, bucket.id(), &op.key, id).await {
+            Err(store::Error::NoSuchUpload) => {
+                let etag = expected_etag(&requested).ok_or(ErrorCode::NoSuchUpload)?;
+                let written = find_completed(handler, object, id, etag, now).await;
+                sse_mode = sse_of_completed(handler, object, &req, written.as_ref().ok()).await;
+                break written;
+            }
+            found => found.map_err(|error| map_store_error(&error))?,
+        };
+        let (upload, mut parts) = found;
+        presented.check(&upload.metadata)?;
+        sse_mode = sse_for_completion(handler, object, &req, &upload, &mut requested).await?;
+        let sse_mode = sse_mode.as_ref();
+        sse::decrypt_part_digests(handler, object, sse_mode, extents(&mut parts))?;
+        let mut validated = validate_completion(op, &requested, &upload, parts)?;
+        let mut checksum = validated.checksum.map(|sum| to_stored_checksum(&sum));
+        sse::encrypt_part_digests(handler, object, sse_mode, extents(&mut validated.parts))?;
+        sse::encrypt_checksums(sse_mode, &mut checksum)?;
+        let encrypt_etag = sse_mode.is_some_and(SseMode::encrypts_etag);
+        let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
+        handler.quotas.check_completion(&bucket, sizes.sum())?;
+        let complete = CompleteParams {
+            versioning: store_versioning(bucket.versioning),
+            preconditions: conditions.clone(),
+            parts: validated.parts,
+            etag: match encrypt_etag {
+                true => sse::encrypt_etag(handler, object, validated.etag),
+                false => validated.etag,
+            },
+            checksum,
+            now,
+        };
+        let result = handler
+            .store
+            .complete_upload(bucket.id(), &op.key, id, &complete)
+            .await;
+        match result {
+            // A part was written anew, or somebody else completed it: judged by what is there now.
+            Err(store::Error::InvalidPart(_) | store::Error::NoSuchUpload)
+                if attempts < COMPLETE_ATTEMPTS_MAX => {}
+            result => break result,
+        }
+    };
+    let mut written = written.map_err(|error| map_store_error(&error))?;
+    sse::decrypt_checksums(sse_mode.as_ref(), &mut written.checksums)?;
+    written.etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
+    let versioned = bucket.versioning != cluster_state::Versioning::Off;
+    let response = complete_response(op, url, &written, versioned);
+    Ok(sse::add_headers(response, sse_mode.as_ref()))
+}
+
+/// The lock for a completion. A client's key is needed for checksums alone: the object's follows from those of its parts.
+async fn sse_for_completion(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    req: &S3Request,
+    upload: &Upload,
+    requested: &mut [CompletedPart],
+) -> Result<Option<SseMode>, S3Error> {
+    let skip_key = req.keys.object.is_none() && upload.metadata.required_checksum.is_none();
+    if !skip_key || !sse::is_sse_c(&upload.metadata) {
+        return upload_sse(handler, object, req, upload).await;
+    }
+    // Those that parts brought unasked stay sealed, and cannot be compared. Entity tags still tell which parts are meant.
+    for part in requested {
+        part.checksum = None;
+    }
+    Ok(None)
+}
+
+/// What an upload became that is over, whichever way drives know its entity tag.
+async fn find_completed(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    id: SequenceNumber,
+    etag: Etag,
+    now: Timestamp,
+) -> Result<PutOutput, store::Error> {
+    let look_up = async |etag| {
+        handler
+            .store
+            .find_completed_upload(object.0, object.1, id, etag, now)
+            .await
+    };
+    match look_up(etag).await {
+        Err(store::Error::NoSuchUpload) => look_up(sse::encrypt_etag(handler, object, etag)).await,
+        found => found,
+    }
+}
+
+/// How that is encrypted. The completion stands without: its answer only lacks the checksum then.
+async fn sse_of_completed(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    req: &S3Request,
+    written: Option<&PutOutput>,
+) -> Option<SseMode> {
+    let written = written?;
+    let found = handler
+        .store
+        .find(object.0, object.1, Some(written.version))
+        .await
+        .ok();
+    let found = found.filter(|found| found.metadata.checksums == written.checksums)?;
+    sse::for_existing(handler, object, (req, SseTarget::Upload), &found.metadata)
+        .await
+        .ok()?
+}
+
+async fn load_with_parts(
+    handler: &S3Handler,
+    bucket: BucketId,
+    key: &ObjectKey,
+    id: SequenceNumber,
+) -> Result<(Upload, Vec<Part>), store::Error> {
+    let upload = handler.store.find_upload(bucket, key, id).await?;
+    let parts = handler
+        .store
+        .list_parts(bucket, key, id, 0, usize::MAX)
+        .await?;
+    Ok((upload, parts))
+}
+
+fn complete_response(
+    op: &CompleteMultipartUpload,
+    url: &str,
+    written: &PutOutput,
+    versioned: bool,
+) -> S3Response {
+    let checksum = written.checksums.iter().find_map(from_stored_checksum);
+    let document = s3_types::complete_result(&CompleteUploadResult {
+        location: url,
+        bucket: &op.bucket,
+        key: &op.key,
+        etag: written.etag,
+        checksum: checksum.as_ref(),
+    });
+    let response = S3Response::xml(StatusCode::OK, document);
+    with_version(response, versioned, written.version)
+}
+
+pub(crate) async fn abort(
+    handler: &S3Handler,
+    op: &AbortMultipartUpload,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?.id();
+    let _guard = handler.store.start_bucket_write(bucket);
+    handler.check_bucket_writable(&op.bucket, bucket)?;
+    let id = handler
+        .upload_ids
+        .parse(bucket, op.key.as_str(), &op.upload_id)?;
+    if !id.is_tagged {
+        match handler.store.find_upload(bucket, &op.key, id.seq).await {
+            // An upload with damaged metadata is listed without a tag, and can only be aborted.
+            Err(store::Error::Damaged) => {}
+            upload => id.check(&upload.map_err(|error| map_store_error(&error))?.metadata)?,
+        }
+    }
+    let aborted = handler
+        .store
+        .abort_upload(bucket, &op.key, id.seq, req.now)
+        .await;
+    aborted.map_err(|error| map_store_error(&error))?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}

@@ -1,0 +1,654 @@
+//! Objects: put, get, head, delete.
+
+use auth::Action;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use http::StatusCode;
+use http::header::{
+    ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
+    CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, HeaderName, LAST_MODIFIED,
+};
+use iam::RequestObjects;
+use s3_types::{
+    BucketTarget, Checksum, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode,
+    EtagMatch, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
+    S3Error, WriteConditions,
+};
+use store::{
+    DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
+    Versioning, WriteError,
+};
+use types::{BucketName, ByteRange, Etag, ObjectKey, SequenceNumber, Timestamp, VersionId};
+
+use crate::body::{RequestBody, from_stored_kind};
+use crate::error::map_store_error;
+use crate::handler::{S3Handler, S3Request};
+use crate::reauthorize::ReauthorizedBody;
+use crate::response::S3Response;
+use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
+
+/// The largest object that one PUT makes (S3 User Guide, "Uploading objects").
+const PUT_MAX: u64 = 5 << 30;
+
+pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
+const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
+
+pub(crate) fn store_versioning(state: cluster_state::Versioning) -> Versioning {
+    match state {
+        cluster_state::Versioning::Off => Versioning::Off,
+        cluster_state::Versioning::Enabled => Versioning::Enabled,
+        cluster_state::Versioning::Suspended => Versioning::Suspended,
+    }
+}
+
+/// Entity tags as drives know them, whichever way that is.
+fn stored_etags(handler: &S3Handler, object_ref: ObjectRef<'_>, etags: &EtagMatch) -> EtagPattern {
+    match etags {
+        EtagMatch::Any => EtagPattern::Any,
+        EtagMatch::OneOf(tags) => {
+            let encrypted = tags.iter().filter_map(|tag| Etag::parse(tag));
+            let encrypted =
+                encrypted.map(|tag| sse::encrypt_etag(handler, object_ref, tag).to_string());
+            EtagPattern::OneOf(tags.iter().cloned().chain(encrypted).collect())
+        }
+    }
+}
+
+pub(crate) fn preconditions(
+    handler: &S3Handler,
+    object_ref: ObjectRef<'_>,
+    conditions: &WriteConditions,
+) -> Result<Preconditions, S3Error> {
+    match (&conditions.if_match, &conditions.if_none_match) {
+        (None, None) => Ok(Preconditions::Unconditional),
+        (Some(etags), None) => Ok(Preconditions::IfMatch(stored_etags(
+            handler, object_ref, etags,
+        ))),
+        (None, Some(etags)) => Ok(Preconditions::IfNoneMatch(stored_etags(
+            handler, object_ref, etags,
+        ))),
+        (Some(_), Some(_)) => Err(S3Error::not_implemented(
+            "If-Match together with If-None-Match",
+        )),
+    }
+}
+
+/// What a version keeps of a request's headers.
+pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
+    let fields = [
+        ("content-type", new.headers.content_type),
+        ("content-encoding", new.headers.content_encoding),
+        ("content-disposition", new.headers.content_disposition),
+        ("content-language", new.headers.content_language),
+        ("cache-control", new.headers.cache_control),
+        ("expires", new.headers.expires),
+    ];
+    let headers = fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    ObjectMetadata {
+        headers: headers.collect(),
+        user: new.headers.user_metadata,
+        tags: new.tags.pairs().to_vec(),
+        ..ObjectMetadata::default()
+    }
+}
+
+pub(crate) async fn put(
+    handler: &S3Handler,
+    op: PutObject,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (req, body) = req.take_body(ObjectMetadata::default())?;
+    body.require_declared_size()?;
+    Ok(write(handler, op, &req, body).await?.0)
+}
+
+/// Stores a body. Returns the answer to `PutObject`, and the entity tag in it.
+pub(crate) async fn write(
+    handler: &S3Handler,
+    op: PutObject,
+    req: &S3Request,
+    mut body: RequestBody,
+) -> Result<(S3Response, Etag), S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    let class = op.new.storage_class;
+    let now = req.now;
+    body.metadata = new_metadata(op.new);
+    let object_ref = (bucket.id(), &op.key);
+    let mut sse_mode =
+        sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
+    if body.size() > PUT_MAX {
+        return Err(ErrorCode::EntityTooLarge.into());
+    }
+    let (check_early, verify_md5) = (body.should_reject_early(), body.has_md5());
+    let extent = (0, body.size());
+    let body = ReauthorizedBody { handler, req, body };
+    let mut body = EncryptingBody::new(
+        handler,
+        (object_ref, sse_mode.as_mut()),
+        body,
+        extent,
+        verify_md5,
+    )?;
+    let put = PutParams {
+        versioning: store_versioning(bucket.versioning),
+        preconditions: preconditions(handler, object_ref, &op.conditions)?,
+        size: body.size(),
+        class,
+        now,
+    };
+    let reservation = handler.quotas.reserve(&bucket, extent.1)?;
+    if check_early {
+        let checked = handler
+            .store
+            .check_preconditions(bucket.id(), &op.key, &put.preconditions)
+            .await;
+        checked.map_err(|error| map_store_error(&error))?;
+    }
+    let reservation = reservation.start_write(req.body_complete());
+    let written = handler
+        .store
+        .put(bucket.id(), &op.key, &put, &mut body)
+        .await;
+    reservation.finish(written.is_ok());
+    let mut written = written.map_err(|error| match error {
+        WriteError::Store(error) => map_store_error(&error),
+        WriteError::Body(error) => error,
+    })?;
+    body.rewrap_if_outdated(written.version).await?;
+    let etag = body.client_etag(written.etag);
+    let sse_mode = sse_mode.as_ref();
+    sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
+    let response = S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{etag}\""));
+    let response = sse::add_headers(response, sse_mode);
+    let versioned = bucket.versioning != cluster_state::Versioning::Off;
+    let mut response = with_version(response, versioned, written.version);
+    for checksum in &written.checksums {
+        if let Some(sum) = from_stored_checksum(checksum) {
+            response = response
+                .with_header_str(sum.checksum.algorithm().header(), &sum.to_text())
+                .with_header_str("x-amz-checksum-type", sum.kind.as_str());
+        }
+    }
+    Ok((response, etag))
+}
+
+/// A kept checksum as clients see it.
+pub(crate) fn from_stored_checksum(stored: &store::Checksum) -> Option<ObjectChecksum> {
+    let checksum = Checksum::from_bytes(from_stored_kind(stored.kind), &stored.sum)?;
+    Some(match stored.composite {
+        None => ObjectChecksum::full_object(checksum),
+        Some(parts) => ObjectChecksum {
+            checksum,
+            kind: ChecksumType::Composite,
+            parts: u32::from(parts),
+        },
+    })
+}
+
+/// What a read is to answer with.
+struct ReadPlan {
+    found: StoredVersion,
+    range: ByteRange,
+    status: StatusCode,
+    /// Whether the bucket ever kept versions.
+    versioned: bool,
+    /// If it is encrypted.
+    sse_mode: Option<SseMode>,
+    /// The checksums that are told, each with the kind of the object's.
+    checksums: Vec<(ObjectChecksum, ChecksumType)>,
+}
+
+/// Finds a version, and says whether its bucket ever kept versions. A delete marker is not found
+/// if it is current, and not allowed if it was asked for by name.
+pub(crate) async fn find(
+    handler: &S3Handler,
+    req: &S3Request,
+    (bucket, key, version): (&BucketName, &ObjectKey, Option<VersionId>),
+    method: &'static str,
+) -> Result<(StoredVersion, bool), S3Error> {
+    let bucket = req.bucket(bucket)?;
+    let versioned = bucket.versioning != cluster_state::Versioning::Off;
+    match handler.store.find(bucket.id(), key, version).await {
+        Ok(mut found) => {
+            req.recheck_tags(version, &found)?;
+            let object_ref = (bucket.id(), key.as_str());
+            found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
+            Ok((found, versioned))
+        }
+        Err(store::Error::DeleteMarker {
+            version: marker,
+            modified,
+        }) => Err(delete_marker_error(version, marker, modified, method)),
+        Err(error) => Err(map_store_error(&error)),
+    }
+}
+
+/// What a delete marker is to whoever `asked` for a version, or for the current one.
+pub(crate) fn delete_marker_error(
+    requested: Option<VersionId>,
+    marker: VersionId,
+    modified: Timestamp,
+    method: &'static str,
+) -> S3Error {
+    let error = match requested {
+        None => S3Error::from(ErrorCode::NoSuchKey),
+        Some(_) => S3Error::from(ErrorCode::MethodNotAllowed)
+            .with_detail("Method", method)
+            .with_detail("ResourceType", "DeleteMarker")
+            .with_header(ALLOW, "DELETE")
+            .with_header(LAST_MODIFIED, s3_types::http_date(modified)),
+    };
+    error
+        .with_header(DELETE_MARKER, "true")
+        .with_header(VERSION_ID, marker.to_string())
+}
+
+/// Names the version, if the bucket ever kept versions: it may have begun to during the request.
+pub(crate) fn with_version(
+    response: S3Response,
+    versioned: bool,
+    version: VersionId,
+) -> S3Response {
+    if versioned || version != VersionId::Null {
+        response.with_header(VERSION_ID, &version.to_string())
+    } else {
+        response
+    }
+}
+
+async fn plan_read(
+    handler: &S3Handler,
+    op: &ReadObject,
+    req: &S3Request,
+    method: &'static str,
+) -> Result<ReadPlan, S3Error> {
+    // Else anybody could make a link that has browsers run a public text as a page.
+    let is_anonymous = req.ctx.identity().access_key().is_none();
+    if is_anonymous && op.overrides != ResponseOverrides::default() {
+        return Err(S3Error::invalid_request(
+            "Request specific response headers cannot be used for anonymous GET requests.",
+        ));
+    }
+    let target = (&op.bucket, &op.key, op.version);
+    let (mut found, versioned) = find(handler, req, target, method).await?;
+    let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
+    let etag = found.header.etag.to_string();
+    let checked = op.conditions.check(&etag, found.header.modified);
+    checked.map_err(|error| add_not_modified_headers(error, &found, &op.overrides))?;
+    let applies = |condition: &s3_types::IfRange| condition.matches(&etag, found.header.modified);
+    let requested = op
+        .range
+        .filter(|_| op.if_range.as_ref().is_none_or(applies));
+    let size = found.header.size;
+    let part = op.part_number.map(|number| part_range(&found, number));
+    let part = part.transpose()?.filter(|_| size > 0);
+    let (range, status) = match (part, requested) {
+        (Some(part), _) => (part, StatusCode::PARTIAL_CONTENT),
+        (None, None) => (ByteRange::full(size), StatusCode::OK),
+        (None, Some(spec)) => {
+            let range = spec.resolve(size).map_err(|_| {
+                S3Error::from(ErrorCode::InvalidRange)
+                    .with_detail("ActualObjectSize", size.to_string())
+                    .with_header(CONTENT_RANGE, format!("bytes */{size}"))
+            })?;
+            (range, StatusCode::PARTIAL_CONTENT)
+        }
+    };
+    let is_full_object = match op.part_number {
+        Some(_) => range == ByteRange::full(size),
+        None => status == StatusCode::OK,
+    };
+    let checksums = match op.with_checksum {
+        true => response_checksums(
+            &found.metadata,
+            op.part_number,
+            is_full_object,
+            sse_mode.as_ref(),
+        )?,
+        false => Vec::new(),
+    };
+    Ok(ReadPlan {
+        checksums,
+        found,
+        range,
+        status,
+        versioned,
+        sse_mode,
+    })
+}
+
+/// How an object is encrypted, if its client may know; decrypts its checksums. Those of its parts, which may be
+/// thousands, are left to whoever tells them.
+pub(crate) async fn load_sse(
+    handler: &S3Handler,
+    req: &S3Request,
+    (bucket, key): (&BucketName, &ObjectKey),
+    metadata: &mut ObjectMetadata,
+) -> Result<Option<SseMode>, S3Error> {
+    let object_ref = (req.bucket(bucket)?.id(), key);
+    let sse_mode =
+        sse::for_existing(handler, object_ref, (req, sse::SseTarget::Object), metadata).await?;
+    sse::decrypt_checksums(sse_mode.as_ref(), &mut metadata.checksums)?;
+    Ok(sse_mode)
+}
+
+/// A client whose copy is as good hears once more what it is called, and how long it may be kept (RFC 9110, section 15.4.5).
+fn add_not_modified_headers(
+    error: S3Error,
+    found: &StoredVersion,
+    overrides: &ResponseOverrides,
+) -> S3Error {
+    if error.code != ErrorCode::NotModified {
+        return error;
+    }
+    let mut error = error
+        .with_header(ETAG, format!("\"{}\"", found.header.etag))
+        .with_header(LAST_MODIFIED, s3_types::http_date(found.header.modified));
+    let caching = [
+        (CACHE_CONTROL, &overrides.cache_control),
+        (EXPIRES, &overrides.expires),
+    ];
+    for (name, requested) in caching {
+        let stored = found
+            .metadata
+            .headers
+            .iter()
+            .find(|(stored, _)| *stored == name.as_str());
+        if let Some(value) = requested.as_ref().or(stored.map(|(_, value)| value)) {
+            error = error.with_header(name, value);
+        }
+    }
+    error
+}
+
+/// The bytes of one part. An object that was written whole has one.
+fn part_range(found: &StoredVersion, number: u32) -> Result<ByteRange, S3Error> {
+    let number = usize::try_from(number).unwrap_or(usize::MAX);
+    let sizes = found.metadata.extents.iter().map(Extent::plain_size);
+    let before: u64 = sizes.clone().take(number.saturating_sub(1)).sum();
+    match sizes.clone().nth(number.saturating_sub(1)) {
+        Some(size) => Ok(ByteRange {
+            start: before,
+            end: before + size,
+        }),
+        None if number == 1 => Ok(ByteRange::full(0)),
+        None => Err(S3Error::from(ErrorCode::InvalidPartNumber)
+            .with_detail("PartNumberRequested", number.to_string())
+            .with_detail("ActualPartCount", sizes.len().to_string())),
+    }
+}
+
+/// The checksums of what is read. As at AWS, a part has one if the object's is made of such.
+fn response_checksums(
+    metadata: &ObjectMetadata,
+    part: Option<u32>,
+    is_full_object: bool,
+    sse_mode: Option<&SseMode>,
+) -> Result<Vec<(ObjectChecksum, ChecksumType)>, S3Error> {
+    let object_sums = metadata.checksums.iter();
+    let part = part.filter(|_| object_sums.clone().any(|sum| sum.composite.is_some()));
+    let mut extents = (1..).zip(&metadata.extents);
+    let extent = part.and_then(|part| extents.find(|(nth, _)| *nth == part));
+    let mut part_sum = extent.and_then(|(_, extent)| extent.checksum.clone());
+    sse::decrypt_checksums(sse_mode, &mut part_sum)?;
+    if let Some(sum) = part_sum.as_ref().and_then(from_stored_checksum) {
+        return Ok(vec![(sum, ChecksumType::Composite)]);
+    }
+    let reported = object_sums
+        .filter(|_| is_full_object)
+        .filter_map(from_stored_checksum);
+    Ok(reported.map(|sum| (sum, sum.kind)).collect())
+}
+
+/// Everything about an object but its bytes.
+fn add_object_headers(mut response: S3Response, op: &ReadObject, plan: &ReadPlan) -> S3Response {
+    let (header, metadata) = (&plan.found.header, &plan.found.metadata);
+    response = response
+        .with_header(ETAG, &format!("\"{}\"", header.etag))
+        .with_header(LAST_MODIFIED, &s3_types::http_date(header.modified))
+        .with_header(ACCEPT_RANGES, "bytes");
+    if !metadata
+        .headers
+        .iter()
+        .any(|(name, _)| name == "content-type")
+    {
+        response = response.with_header(CONTENT_TYPE, "binary/octet-stream");
+    }
+    for (name, value) in &metadata.headers {
+        response = response.with_header_str(name, value);
+    }
+    for (name, value) in &metadata.user {
+        response = response.with_header_str(&format!("x-amz-meta-{name}"), value);
+    }
+    response = with_version(response, plan.versioned, header.version);
+    if !metadata.tags.is_empty() {
+        response =
+            response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());
+    }
+    if header.class != types::StorageClass::Standard {
+        let name = s3_types::storage_class_name(header.class);
+        response = response.with_header_str("x-amz-storage-class", name);
+    }
+    if op.part_number.is_some()
+        && let Etag::Multipart(_, parts) = header.etag
+    {
+        response = response.with_header_str("x-amz-mp-parts-count", &parts.to_string());
+    }
+    if plan.status == StatusCode::PARTIAL_CONTENT && !plan.range.is_empty() {
+        let (first, last) = (plan.range.start, plan.range.end - 1);
+        response = response.with_header(
+            CONTENT_RANGE,
+            &format!("bytes {first}-{last}/{}", header.size),
+        );
+    }
+    for (sum, kind) in &plan.checksums {
+        response = response
+            .with_header_str(sum.checksum.algorithm().header(), &sum.to_text())
+            .with_header_str("x-amz-checksum-type", kind.as_str());
+    }
+    apply_response_overrides(response, &op.overrides)
+}
+
+fn apply_response_overrides(mut response: S3Response, overrides: &ResponseOverrides) -> S3Response {
+    let fields = [
+        (CONTENT_TYPE, &overrides.content_type),
+        (CONTENT_LANGUAGE, &overrides.content_language),
+        (EXPIRES, &overrides.expires),
+        (CACHE_CONTROL, &overrides.cache_control),
+        (CONTENT_DISPOSITION, &overrides.content_disposition),
+        (CONTENT_ENCODING, &overrides.content_encoding),
+    ];
+    for (name, value) in fields {
+        if let Some(value) = value {
+            response = response.with_header(name, value);
+        }
+    }
+    response
+}
+
+pub(crate) async fn get(
+    handler: &S3Handler,
+    op: &ReadObject,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let mut starter = ReadStarter::default();
+    loop {
+        let plan = plan_read(handler, op, req, "GET").await?;
+        let response = add_object_headers(S3Response::empty(plan.status), op, &plan);
+        let (range, sse_mode) = (plan.range, plan.sse_mode.as_ref());
+        let response = sse::add_headers(response, sse_mode);
+        if let Some(bytes) = starter.try_start(plan.found, range, sse_mode).await? {
+            return Ok(response.with_stream(range.len(), bytes));
+        }
+    }
+}
+
+/// How often a version is looked for whose bytes go between its being found and read.
+const READ_ATTEMPTS_MAX: usize = 4;
+
+/// The bytes of an object on their way.
+pub(crate) type ObjectBytes = BoxStream<'static, Result<Bytes, store::Error>>;
+
+/// The begin of a read: the first bytes are read before an answer begins, so that damage is an
+/// error and not a broken body.
+#[derive(Default)]
+pub(crate) struct ReadStarter {
+    attempts: usize,
+    last_seq: Option<SequenceNumber>,
+}
+
+impl ReadStarter {
+    /// The bytes of a version that was just found; `None` if it should be found again. One that
+    /// was replaced after it was found has lost its bytes and not damaged them.
+    pub(crate) async fn try_start(
+        &mut self,
+        found: StoredVersion,
+        range: ByteRange,
+        sse_mode: Option<&SseMode>,
+    ) -> Result<Option<ObjectBytes>, S3Error> {
+        self.attempts += 1;
+        let before = self.last_seq.replace(found.header.seq);
+        let can_retry = self.attempts < READ_ATTEMPTS_MAX && before != self.last_seq;
+        let mut bytes = sse::plaintext_stream(found, range, sse_mode);
+        let first = match bytes.next().await {
+            Some(Err(store::Error::Damaged)) if can_retry => return Ok(None),
+            first => first.transpose().map_err(|error| map_store_error(&error))?,
+        };
+        let first = futures_util::stream::iter(first.map(Ok));
+        Ok(Some(first.chain(bytes).boxed()))
+    }
+}
+
+pub(crate) async fn head(
+    handler: &S3Handler,
+    op: &ReadObject,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let plan = plan_read(handler, op, req, "HEAD").await?;
+    let response = add_object_headers(S3Response::empty(plan.status), op, &plan);
+    let response = sse::add_headers(response, plan.sse_mode.as_ref());
+    Ok(response.with_length(plan.range.len()))
+}
+
+async fn delete_one(
+    handler: &S3Handler,
+    req: &S3Request,
+    bucket: &BucketName,
+    key: &ObjectKey,
+    version: Option<VersionId>,
+    conditions: Preconditions,
+) -> Result<store::DeleteOutput, S3Error> {
+    let name = bucket;
+    let bucket = req.bucket(name)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(name, bucket.id())?;
+    let delete = DeleteParams {
+        versioning: store_versioning(bucket.versioning),
+        version,
+        preconditions: conditions,
+        now: req.now,
+    };
+    let deleted = handler.store.delete(bucket.id(), key, &delete).await;
+    deleted.map_err(|error| map_store_error(&error))
+}
+
+pub(crate) async fn delete(
+    handler: &S3Handler,
+    op: &DeleteObject,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let object_ref = (req.bucket(&op.bucket)?.id(), &op.key);
+    let conditions = preconditions(handler, object_ref, &op.conditions)?;
+    let deleted = delete_one(handler, req, &op.bucket, &op.key, op.version, conditions).await?;
+    let mut response = S3Response::empty(StatusCode::NO_CONTENT);
+    if deleted.marker {
+        response = response.with_header(DELETE_MARKER, "true");
+    }
+    if let Some(version) = deleted.version {
+        response = response.with_header(VERSION_ID, &version.to_string());
+    }
+    Ok(response)
+}
+
+/// Deletes of one bulk request that run side by side.
+const CONCURRENT_DELETES: usize = 32;
+
+pub(crate) async fn delete_many(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (req, document) = req.read_document(handler).await?;
+    let request = s3_types::parse_delete(&document)?;
+    if let Some(slot) = &req.info_slot {
+        let objects = request.entries.iter();
+        let objects = objects.map(|entry| (entry.key.clone(), entry.version.clone()));
+        slot.set_objects(RequestObjects(objects.collect()));
+    }
+    let run_entry = |entry: &s3_types::DeleteEntry| {
+        let object = entry.object.clone();
+        let (req, bucket) = (&req, &op.bucket);
+        async move { delete_entry(handler, req, bucket, object?).await }
+    };
+    let results: Vec<Result<Deleted, S3Error>> = futures_util::stream::iter(&request.entries)
+        .map(run_entry)
+        .buffered(CONCURRENT_DELETES)
+        .collect()
+        .await;
+    let outcomes: Vec<DeleteOutcome<'_>> = request
+        .entries
+        .iter()
+        .zip(results)
+        .map(|(entry, result)| DeleteOutcome {
+            key: &entry.key,
+            version: entry.version.as_deref(),
+            result,
+        })
+        .collect();
+    let document = s3_types::delete_result(&outcomes, request.quiet);
+    Ok(S3Response::xml(StatusCode::OK, document))
+}
+
+/// One entry of a bulk request, with a permit of its own.
+async fn delete_entry(
+    handler: &S3Handler,
+    req: &S3Request,
+    bucket: &BucketName,
+    object: ObjectToDelete,
+) -> Result<Deleted, S3Error> {
+    let action = match object.version {
+        None => Action::DeleteObject,
+        Some(_) => Action::DeleteObjectVersion,
+    };
+    let version = (bucket, &object.key, object.version);
+    req.ctx.yield_if_busy().await;
+    req.authorize(handler, action, version).await?;
+    let object_ref = (req.bucket(bucket)?.id(), &object.key);
+    let conditions = object
+        .if_match
+        .as_ref()
+        .map_or(Preconditions::Unconditional, |etags| {
+            Preconditions::IfMatch(stored_etags(handler, object_ref, etags))
+        });
+    let deleted = delete_one(
+        handler,
+        req,
+        bucket,
+        &object.key,
+        object.version,
+        conditions,
+    )
+    .await?;
+    Ok(match (deleted.marker, object.version, deleted.version) {
+        (true, None, Some(version)) => Deleted::MarkerCreated(version),
+        (true, Some(_), Some(version)) => Deleted::MarkerRemoved(version),
+        _ => Deleted::Removed,
+    })
+}

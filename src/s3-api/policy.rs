@@ -1,0 +1,381 @@
+//! Policies of buckets: set and read; and what only S3 asks of policies.
+
+use auth::{Action, ConditionValues, Identity, Permit, Policy, PolicySet, Resource};
+use cluster_state::{Command, State};
+use crypto::EnvelopeKind;
+use http::StatusCode;
+use iam::RequestContext;
+use s3_types::{BucketTarget, CopyObject, Directive, ErrorCode, Op, S3Error, TagSet, key_arn};
+use store::StoredVersion;
+use types::{BucketId, BucketName, ObjectKey, VersionId};
+
+use crate::bucket::configure;
+use crate::error::map_store_error;
+use crate::handler::{S3Handler, S3Request};
+use crate::multipart::find_upload;
+use crate::response::S3Response;
+use crate::sse::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
+
+/// The condition keys that only listings have.
+pub(crate) const LISTING_KEYS: [&str; 3] = ["s3:prefix", "s3:max-keys", "s3:delimiter"];
+
+/// A version of an object, or its current one.
+pub(crate) type VersionTarget<'a> = (&'a BucketName, &'a ObjectKey, Option<VersionId>);
+
+/// What whoever asks may do.
+#[derive(Debug)]
+pub(crate) struct Grant {
+    permit: Permit,
+    /// The policies that allow it, if that depends on the tags of the object.
+    tag_policies: Option<PolicySet>,
+}
+
+impl Grant {
+    pub(crate) fn action(&self) -> Action {
+        self.permit.action()
+    }
+
+    /// Asks once more now that a version is found, if its tags matter: it may have others by now, or be another one.
+    pub(crate) fn recheck_tags(
+        &self,
+        ctx: &RequestContext,
+        version: Option<VersionId>,
+        found: &StoredVersion,
+    ) -> Result<(), S3Error> {
+        let Some(policy_set) = &self.tag_policies else {
+            return Ok(());
+        };
+        let extra = version_conditions(version, &found.metadata.tags);
+        let (action, resource) = (self.permit.action(), self.permit.resource().clone());
+        ctx.authorize_with(policy_set, action, resource, &extra)
+            .map(drop)
+    }
+}
+
+/// What whoever asks may do, or a refusal. To list buckets it is enough to be shown one of them. Nothing is granted yet to
+/// a request with a list of objects: each of them is asked about for itself.
+pub(crate) async fn authorize_op(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    op: &Op,
+    action: Action,
+) -> Result<Option<Grant>, S3Error> {
+    let resource = match (op.bucket(), op.key()) {
+        (Some(bucket), _) if matches!(op, Op::DeleteObjects(_)) => {
+            // Rejected before the body is read, and exactly as for a private or missing bucket.
+            let deletes = [Action::DeleteObject, Action::DeleteObjectVersion];
+            if *ctx.identity() == Identity::Anonymous
+                && !ctx.could_allow_anonymous(state, &deletes, bucket)?
+            {
+                return Err(ErrorCode::AccessDenied.into());
+            }
+            return Ok(None);
+        }
+        (Some(bucket), Some(key)) => {
+            let version = (bucket, key, op.version());
+            if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
+                check_tagging_allowed(ctx, state, bucket, key)?;
+            }
+            let mut grant = authorize_version(handler, ctx, state, action, version).await;
+            if grant.is_err()
+                && let Some(ctx) = Box::pin(with_upload_encryption(handler, ctx, state, op)).await
+            {
+                grant = authorize_version(handler, &ctx, state, action, version).await;
+            }
+            return grant.map(Some);
+        }
+        (Some(bucket), None) => Resource::Bucket(bucket.clone()),
+        (None, _) => Resource::Service,
+    };
+    let permit = ctx.authorize(state, action, resource);
+    let is_list_buckets =
+        matches!(op, Op::ListBuckets(_)) && *ctx.identity() != Identity::Anonymous;
+    let permit = match (permit, op) {
+        (Err(error), _) if is_list_buckets => {
+            ctx.check_not_denied(state, action, &Resource::Service)?;
+            first_visible_bucket(ctx, state).await?.ok_or(error)?
+        }
+        (Err(_), Op::CreateBucket(op)) if is_usable_bucket(ctx, state, &op.bucket) => {
+            return Err(ErrorCode::BucketAlreadyOwnedByYou.into());
+        }
+        (permit, _) => permit?,
+    };
+    let tag_policies = None;
+    Ok(Some(Grant {
+        permit,
+        tag_policies,
+    }))
+}
+
+/// Returns whether a bucket exists and `s3:CreateBucket` is allowed on `bucket/*`.
+///
+/// That ARN does not permit creating the bucket. But clients such as rclone send CreateBucket
+/// before they upload, and continue only if the response is that it already exists.
+fn is_usable_bucket(ctx: &RequestContext, state: &State, name: &BucketName) -> bool {
+    let (action, bucket) = (Action::CreateBucket, Resource::Bucket(name.clone()));
+    let is_allowed = |key| {
+        ctx.authorize(state, action, Resource::Object(name.clone(), key))
+            .is_ok()
+    };
+    state.buckets.contains_key(name.as_str())
+        && ctx.check_not_denied(state, action, &bucket).is_ok()
+        && ObjectKey::parse("*").is_ok_and(is_allowed)
+}
+
+/// Fails if a new object must not have tags, by which others may be let in. Policies of MinIO never say so: it takes a denial.
+fn check_tagging_allowed(
+    ctx: &RequestContext,
+    state: &State,
+    bucket: &BucketName,
+    key: &ObjectKey,
+) -> Result<(), S3Error> {
+    let object = Resource::Object(bucket.clone(), key.clone());
+    ctx.check_not_denied(state, Action::PutObjectTagging, &object)
+}
+
+/// Authorizes a copy as if its request had specified the tags that it takes from its source.
+pub(crate) async fn authorize_copied_tags(
+    handler: &S3Handler,
+    req: &S3Request,
+    op: &CopyObject,
+    tags: &[(String, String)],
+) -> Result<(), S3Error> {
+    let mut requested = ConditionValues::default();
+    set_request_tags(&mut requested, tags);
+    let ctx = req.ctx.with_keys(&requested);
+    check_tagging_allowed(&ctx, &req.state, &op.bucket, &op.key)?;
+    let target = (&op.bucket, &op.key, None);
+    authorize_version(handler, &ctx, &req.state, Action::PutObject, target).await?;
+    Ok(())
+}
+
+/// A user who goes on with an upload under a key of the server, as if they had named that again. They cannot, and policies that
+/// demand encryption ask for it.
+async fn with_upload_encryption(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    op: &Op,
+) -> Option<RequestContext> {
+    let id = upload_id(op).filter(|_| *ctx.identity() != Identity::Anonymous)?;
+    let bucket = state.buckets.get(op.bucket()?.as_str())?.id();
+    let (_, upload) = find_upload(handler, bucket, op.key()?, id).await.ok()?;
+    let (method, key_id) = (format!("s3:{SSE_HEADER}"), format!("s3:{KEY_ID_HEADER}"));
+    match envelope_kind(&upload.metadata)? {
+        EnvelopeKind::SseC => None,
+        EnvelopeKind::SseS3(_) => Some(ctx.with_key(&method, "AES256")),
+        EnvelopeKind::SseKms { key, .. } => Some(
+            ctx.with_key(&method, "aws:kms")
+                .with_key(&key_id, &key.master)
+                .with_key(&key_id, &key_arn(&key.master)),
+        ),
+    }
+}
+
+/// What whoever asks may do to an object, whose tags are looked up if a policy asks for them.
+pub(crate) async fn authorize_version(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    action: Action,
+    (bucket, key, version): VersionTarget<'_>,
+) -> Result<Grant, S3Error> {
+    let resource = Resource::Object(bucket.clone(), key.clone());
+    let policy_set = ctx.policy_set(state, &resource)?;
+    let existing = state.buckets.get(bucket.as_str());
+    let (uses_tags, mut tags) = (policy_set.uses_object_tags(), Vec::new());
+    if let Some(bucket) = existing.filter(|_| uses_tags) {
+        let found = look_up(handler, bucket.id(), key, version).await?;
+        tags = found.map_or(tags, |found| found.metadata.tags);
+    }
+    let extra = version_conditions(version, &tags);
+    for related in denied_with(action) {
+        ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
+    }
+    let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
+        // `mc` names the version that it has just seen. The current one is no more than the object.
+        Err(error) if action == Action::GetObjectVersion => {
+            ctx.check_not_denied_by(&policy_set, action, &resource, &extra)?;
+            let permit = ctx.authorize_with(&policy_set, Action::GetObject, resource, &extra)?;
+            let bucket = existing.ok_or_else(|| error.clone())?;
+            let current = look_up(handler, bucket.id(), key, None).await?;
+            let is_current = current.is_some_and(|found| Some(found.header.version) == version);
+            is_current.then_some(permit).ok_or(error)?
+        }
+        permit => permit?,
+    };
+    let tag_policies = uses_tags.then_some(policy_set);
+    Ok(Grant {
+        permit,
+        tag_policies,
+    })
+}
+
+/// A version, if it is there and no marker.
+pub(crate) async fn look_up(
+    handler: &S3Handler,
+    bucket: BucketId,
+    key: &ObjectKey,
+    version: Option<VersionId>,
+) -> Result<Option<StoredVersion>, S3Error> {
+    use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion};
+    match handler.store.find(bucket, key, version).await {
+        Ok(found) => Ok(Some(found)),
+        Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. }) => Ok(None),
+        Err(error) => Err(map_store_error(&error)),
+    }
+}
+
+/// The actions whose denial is one of this action, too. Whoever denies an object means its versions: policies of MinIO's rely
+/// on it. And they mean its attributes, which tell much of its bytes.
+fn denied_with(action: Action) -> &'static [Action] {
+    match action {
+        Action::GetObjectVersion | Action::GetObjectAttributes => &[Action::GetObject],
+        Action::DeleteObjectVersion => &[Action::DeleteObject],
+        Action::GetObjectVersionAttributes => &[
+            Action::GetObjectAttributes,
+            Action::GetObjectVersion,
+            Action::GetObject,
+        ],
+        Action::GetObjectVersionTagging => &[Action::GetObjectTagging],
+        Action::PutObjectVersionTagging => &[Action::PutObjectTagging],
+        Action::DeleteObjectVersionTagging => &[Action::DeleteObjectTagging],
+        Action::GetObjectVersionAcl => &[Action::GetObjectAcl],
+        Action::PutObjectVersionAcl => &[Action::PutObjectAcl],
+        _ => &[],
+    }
+}
+
+/// What policies may ask of a version.
+fn version_conditions(version: Option<VersionId>, tags: &[(String, String)]) -> ConditionValues {
+    let mut context = ConditionValues::default();
+    if let Some(version) = version {
+        context.set("s3:VersionId", version.to_string());
+    }
+    for (name, value) in tags {
+        context.set(&format!("s3:ExistingObjectTag/{name}"), value);
+    }
+    context
+}
+
+/// A bucket is shown to whoever may list it or ask where it is.
+pub(crate) fn authorize_bucket_visibility(
+    ctx: &RequestContext,
+    state: &State,
+    name: &BucketName,
+) -> Result<Permit, S3Error> {
+    let authorize = |action| ctx.authorize(state, action, Resource::Bucket(name.clone()));
+    authorize(Action::ListBucket).or_else(|_| authorize(Action::GetBucketLocation))
+}
+
+/// Returns the permit for the first bucket that a listing shows to the caller.
+async fn first_visible_bucket(
+    ctx: &RequestContext,
+    state: &State,
+) -> Result<Option<Permit>, S3Error> {
+    for (name, bucket) in &state.buckets {
+        let permit =
+            || authorize_bucket_visibility(ctx, state, &BucketName::parse(name).ok()?).ok();
+        if let Some(permit) = ctx.decide_listed(bucket, permit).await? {
+            return Ok(Some(permit));
+        }
+    }
+    Ok(None)
+}
+
+/// What to tell of an object that is not there: nothing to whoever may not list its bucket.
+pub(crate) fn mask_not_found(
+    ctx: &RequestContext,
+    state: &State,
+    bucket: Option<BucketName>,
+    error: S3Error,
+) -> S3Error {
+    let is_not_found = matches!(error.code, ErrorCode::NoSuchKey | ErrorCode::NoSuchVersion);
+    let Some(bucket) = bucket.filter(|_| is_not_found) else {
+        return error;
+    };
+    let can_list = ctx.authorize(state, Action::ListBucket, Resource::Bucket(bucket));
+    can_list.err().unwrap_or(error)
+}
+
+pub(crate) fn set_request_tags(context: &mut ConditionValues, tags: &[(String, String)]) {
+    for (name, value) in tags {
+        context.set(&format!("s3:RequestObjectTag/{name}"), value);
+        context.set("s3:RequestObjectTagKeys", name);
+    }
+}
+
+/// The upload that a write goes on with.
+fn upload_id(op: &Op) -> Option<&str> {
+    match op {
+        Op::UploadPart(op) => Some(&op.upload_id),
+        Op::UploadPartCopy(op) => Some(&op.upload_id),
+        Op::CompleteMultipartUpload(op) => Some(&op.upload_id),
+        _ => None,
+    }
+}
+
+/// The tags that a new object is to have.
+pub(crate) fn new_tags(op: &Op) -> Option<&TagSet> {
+    match op {
+        Op::PutObject(op) => Some(&op.new.tags),
+        Op::CreateMultipartUpload(op) => Some(&op.new.tags),
+        Op::CopyObject(op) if op.tagging == Directive::Replace => Some(&op.new.tags),
+        _ => None,
+    }
+}
+
+pub(crate) fn get(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    let policy = req.bucket(&op.bucket)?.policy;
+    Ok(S3Response::json(
+        policy.ok_or(ErrorCode::NoSuchBucketPolicy)?,
+    ))
+}
+
+pub(crate) fn status(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    let policy = req.bucket(&op.bucket)?.policy;
+    let policy = policy.ok_or(ErrorCode::NoSuchBucketPolicy)?;
+    let public =
+        Policy::parse_for_bucket(&policy, &op.bucket).is_ok_and(|policy| policy.is_public());
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::policy_status(public),
+    ))
+}
+
+pub(crate) async fn put(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (req, text) = req.read_document(handler).await?;
+    if text.len() > Policy::LEN_MAX {
+        return Err(ErrorCode::PolicyTooLarge.into());
+    }
+    let text = String::from_utf8_lossy(&text).into_owned();
+    let malformed =
+        |error: auth::MalformedPolicy| S3Error::new(ErrorCode::MalformedPolicy, error.to_string());
+    Policy::validate_for_bucket(&text, &op.bucket).map_err(malformed)?;
+    set(handler, &op, &req, Some(text)).await
+}
+
+pub(crate) async fn delete(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    set(handler, op, req, None).await
+}
+
+async fn set(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+    policy: Option<String>,
+) -> Result<S3Response, S3Error> {
+    let name = op.bucket.as_str().to_owned();
+    configure(handler, op, req, Command::SetBucketPolicy { name, policy }).await?;
+    Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}

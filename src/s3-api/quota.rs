@@ -1,0 +1,262 @@
+//! How much may still come into buckets that have a quota.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use cluster_state::Bucket;
+use parking_lot::Mutex;
+use s3_types::{ErrorCode, S3Error};
+use types::{BucketId, Timestamp};
+
+use crate::handler::now;
+
+/// What comes within so many milliseconds is one sum: a count may take hours, and each sum takes memory.
+const INTERVAL_MS: u64 = 50;
+
+/// Tells how many bytes a bucket held when it was counted last, and until when what came in was among them.
+pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
+
+/// What the last usage scan found in a bucket.
+pub struct ScannedUsage {
+    /// Bytes of all object versions.
+    pub version_bytes: u64,
+    /// Bytes in the parts of open multipart uploads.
+    pub part_bytes: u64,
+    /// Writes until this time are included.
+    pub until: Timestamp,
+}
+
+/// What comes into buckets with a quota: what was counted there, and what this node let in since.
+pub struct Quotas {
+    usage: UsageSource,
+    now: fn() -> Timestamp,
+    unscanned: Mutex<BTreeMap<BucketId, UnscannedUsage>>,
+}
+
+#[derive(Default)]
+struct UnscannedUsage {
+    /// Bytes on their way.
+    in_flight: u64,
+    /// Bytes that came since the last count, by the time that they came in.
+    written: BTreeMap<u64, u64>,
+}
+
+/// Where the sum is of what comes in now.
+fn interval_of(now: Timestamp) -> u64 {
+    now.as_millis() / INTERVAL_MS
+}
+
+/// Room in a bucket that nobody else gets. It is free again when this is dropped, unless it was filled, or may be.
+pub(crate) struct QuotaReservation<'a> {
+    quotas: &'a Quotas,
+    /// `None` where a bucket has no quota.
+    reserved: Option<(BucketId, u64)>,
+    body_complete: Option<&'a AtomicBool>,
+}
+
+impl Quotas {
+    /// Nothing came in yet since `counted` last was.
+    pub fn new(usage: UsageSource) -> Self {
+        Self {
+            usage,
+            now,
+            unscanned: Mutex::default(),
+        }
+    }
+
+    /// Takes room for an object or a part. Without a quota this costs nothing.
+    pub(crate) fn reserve(
+        &self,
+        bucket: &Bucket,
+        size: u64,
+    ) -> Result<QuotaReservation<'_>, S3Error> {
+        let Some(quota) = bucket.quota else {
+            return Ok(QuotaReservation {
+                quotas: self,
+                reserved: None,
+                body_complete: None,
+            });
+        };
+        let usage = (self.usage)(bucket.id());
+        let scanned = usage.version_bytes + usage.part_bytes;
+        let mut unscanned = self.unscanned.lock();
+        let unscanned = unscanned.entry(bucket.id()).or_default();
+        unscanned.written = unscanned.written.split_off(&interval_of(usage.until));
+        let written: u64 = unscanned.written.values().sum();
+        if size > quota.saturating_sub(scanned + written + unscanned.in_flight) {
+            return Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into());
+        }
+        unscanned.in_flight += size;
+        Ok(QuotaReservation {
+            quotas: self,
+            reserved: Some((bucket.id(), size)),
+            body_complete: None,
+        })
+    }
+
+    /// Checks that a completed upload fits beside the bucket's objects.
+    ///
+    /// Its parts already count, so this takes no room. It fails if several nodes together accepted
+    /// too many parts, or if the quota was lowered.
+    pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
+        let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
+        match bucket.quota.is_some_and(|quota| size > free(quota)) {
+            true => Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+impl<'a> QuotaReservation<'a> {
+    /// The write begins. Once its bytes have `arrived` it may happen without its client: if this is dropped then, it is filled.
+    pub(crate) fn start_write(mut self, body_complete: &'a AtomicBool) -> Self {
+        self.body_complete = Some(body_complete);
+        self
+    }
+
+    /// The write has ended, with or without an object.
+    pub(crate) fn finish(mut self, is_used: bool) {
+        self.release(is_used);
+    }
+
+    fn release(&mut self, is_used: bool) {
+        if let Some((bucket, size)) = self.reserved.take() {
+            let now = interval_of((self.quotas.now)());
+            let mut unscanned = self.quotas.unscanned.lock();
+            let unscanned = unscanned.entry(bucket).or_default();
+            unscanned.in_flight -= size;
+            if is_used {
+                *unscanned.written.entry(now).or_default() += size;
+            }
+        }
+    }
+}
+
+impl Drop for QuotaReservation<'_> {
+    fn drop(&mut self) {
+        self.release(
+            self.body_complete
+                .is_some_and(|it| it.load(Ordering::Relaxed)),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicU64;
+
+    use cluster_state::{Command, State};
+
+    use super::*;
+
+    const QUOTA: u64 = 100;
+
+    fn bucket(quota: Option<u64>) -> Bucket {
+        let mut state = State::default();
+        let name = || "abc".to_owned();
+        let create = Command::CreateBucket {
+            name: name(),
+            created_ms: 1,
+        };
+        let set = Command::SetBucketQuota {
+            name: name(),
+            quota,
+        };
+        state.apply(1, &create).unwrap();
+        state.apply(2, &set).unwrap();
+        state.buckets["abc"].clone()
+    }
+
+    /// Everything comes in at second 50; a count is as of the second that it says.
+    fn quotas() -> (Quotas, Arc<AtomicU64>, Arc<AtomicU64>) {
+        let (scanned, until) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+        let (count, scan_secs) = (Arc::clone(&scanned), Arc::clone(&until));
+        let usage = move |_| {
+            let until = Timestamp::from_millis(scan_secs.load(Ordering::Relaxed) * 1000);
+            ScannedUsage {
+                version_bytes: count.load(Ordering::Relaxed),
+                part_bytes: 0,
+                until,
+            }
+        };
+        let now = || Timestamp::from_millis(50_999);
+        let quotas = Quotas {
+            now,
+            ..Quotas::new(Box::new(usage))
+        };
+        (quotas, scanned, until)
+    }
+
+    fn fits(quotas: &Quotas, bucket: &Bucket, size: u64) -> bool {
+        match quotas.reserve(bucket, size) {
+            Ok(_) => true,
+            Err(error) => {
+                assert_eq!(error.code, ErrorCode::XMinioAdminBucketQuotaExceeded);
+                false
+            }
+        }
+    }
+
+    #[test]
+    fn accepts_writes_up_to_exact_quota() {
+        let (quotas, scanned, _) = quotas();
+        let bucket = bucket(Some(QUOTA));
+        assert!(fits(&quotas, &bucket, QUOTA), "exactly as much");
+        assert!(!fits(&quotas, &bucket, QUOTA + 1));
+        let first = quotas.reserve(&bucket, 60).unwrap();
+        assert!(!fits(&quotas, &bucket, 41), "others are on their way");
+        drop(first);
+        assert!(fits(&quotas, &bucket, QUOTA), "what failed takes no room");
+        scanned.store(70, Ordering::Relaxed);
+        assert!(fits(&quotas, &bucket, 30) && !fits(&quotas, &bucket, 31));
+    }
+
+    #[test]
+    fn recent_write_counts_until_scanned() {
+        let (quotas, scanned, until) = quotas();
+        let bucket = bucket(Some(QUOTA));
+        quotas.reserve(&bucket, 80).unwrap().finish(true);
+        assert!(!fits(&quotas, &bucket, 21));
+        scanned.store(80, Ordering::Relaxed);
+        until.store(51, Ordering::Relaxed);
+        assert!(fits(&quotas, &bucket, 20) && !fits(&quotas, &bucket, 21));
+    }
+
+    #[test]
+    fn cancelled_write_counts_if_body_was_complete() {
+        let (quotas, ..) = quotas();
+        let (bucket, body_complete) = (bucket(Some(QUOTA)), AtomicBool::new(false));
+        let start = || {
+            quotas
+                .reserve(&bucket, 60)
+                .unwrap()
+                .start_write(&body_complete)
+        };
+        drop(start());
+        body_complete.store(true, Ordering::Relaxed);
+        start().finish(false);
+        drop(start());
+        assert!(fits(&quotas, &bucket, 40) && !fits(&quotas, &bucket, 41));
+    }
+
+    #[test]
+    fn scanned_parts_count_for_writes_but_not_again_for_their_completion() {
+        let quotas = Quotas::new(Box::new(|_| ScannedUsage {
+            version_bytes: 30,
+            part_bytes: 60,
+            until: Timestamp::from_millis(0),
+        }));
+        let bucket = bucket(Some(QUOTA));
+        assert!(fits(&quotas, &bucket, 10) && !fits(&quotas, &bucket, 11));
+        assert!(quotas.check_completion(&bucket, 70).is_ok());
+        assert!(quotas.check_completion(&bucket, 71).is_err());
+    }
+
+    #[test]
+    fn bucket_without_quota_is_unlimited() {
+        let (quotas, ..) = quotas();
+        assert!(fits(&quotas, &bucket(None), u64::MAX));
+        assert!(quotas.unscanned.lock().is_empty());
+    }
+}

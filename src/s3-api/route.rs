@@ -1,0 +1,113 @@
+//! Which permit an operation needs.
+
+use auth::Action;
+use s3_types::{Op, UnsetConfiguration};
+use types::VersionId;
+
+/// The action that an operation is; `None` for what is not there: it answers
+/// `NotImplemented` to whoever is known, and is refused to whoever is not.
+#[expect(
+    clippy::too_many_lines,
+    reason = "a table with a row for each operation"
+)]
+pub(crate) fn required_action(op: &Op) -> Option<Action> {
+    Some(match op {
+        Op::ListBuckets(_) => Action::ListAllMyBuckets,
+        Op::CreateBucket(_) => Action::CreateBucket,
+        Op::HeadBucket(_) | Op::ListObjects(_) | Op::ListObjectsV2(_) => Action::ListBucket,
+        Op::DeleteBucket(_) => Action::DeleteBucket,
+        Op::GetBucketLocation(_) => Action::GetBucketLocation,
+        Op::GetBucketVersioning(_) => Action::GetBucketVersioning,
+        Op::PutBucketVersioning(_) => Action::PutBucketVersioning,
+        Op::GetBucketTagging(_) => Action::GetBucketTagging,
+        Op::PutBucketTagging(_) | Op::DeleteBucketTagging(_) => Action::PutBucketTagging,
+        Op::GetBucketPolicy(_) => Action::GetBucketPolicy,
+        Op::GetBucketPolicyStatus(_) => Action::GetBucketPolicyStatus,
+        Op::PutBucketPolicy(_) => Action::PutBucketPolicy,
+        Op::DeleteBucketPolicy(_) => Action::DeleteBucketPolicy,
+        Op::GetBucketEncryption(_) => Action::GetEncryptionConfiguration,
+        Op::PutBucketEncryption(_) | Op::DeleteBucketEncryption(_) => {
+            Action::PutEncryptionConfiguration
+        }
+        Op::GetBucketAcl(_) => Action::GetBucketAcl,
+        Op::PutBucketAcl(_) => Action::PutBucketAcl,
+        Op::GetAbsentConfiguration(op) => unset_config_action(op.kind),
+        Op::DeleteBucketWebsite(_) => Action::DeleteBucketWebsite,
+        Op::ListObjectVersions(_) => Action::ListBucketVersions,
+        Op::ListMultipartUploads(_) => Action::ListBucketMultipartUploads,
+        // Each key of the document needs a permit of its own, and the request none.
+        Op::DeleteObjects(_) => Action::DeleteObject,
+        Op::GetObject(op) | Op::HeadObject(op) => {
+            by_version(op.version, Action::GetObject, Action::GetObjectVersion)
+        }
+        Op::DeleteObject(op) => by_version(
+            op.version,
+            Action::DeleteObject,
+            Action::DeleteObjectVersion,
+        ),
+        Op::GetObjectAttributes(op) => by_version(
+            op.version,
+            Action::GetObjectAttributes,
+            Action::GetObjectVersionAttributes,
+        ),
+        Op::GetObjectTagging(op) => by_version(
+            op.version,
+            Action::GetObjectTagging,
+            Action::GetObjectVersionTagging,
+        ),
+        Op::PutObjectTagging(op) => by_version(
+            op.version,
+            Action::PutObjectTagging,
+            Action::PutObjectVersionTagging,
+        ),
+        Op::DeleteObjectTagging(op) => by_version(
+            op.version,
+            Action::DeleteObjectTagging,
+            Action::DeleteObjectVersionTagging,
+        ),
+        Op::GetObjectAcl(op) => by_version(
+            op.version,
+            Action::GetObjectAcl,
+            Action::GetObjectVersionAcl,
+        ),
+        Op::PutObjectAcl(op) => by_version(
+            op.version,
+            Action::PutObjectAcl,
+            Action::PutObjectVersionAcl,
+        ),
+        Op::PutObject(_)
+        | Op::PostObject(_)
+        | Op::CopyObject(_)
+        | Op::CreateMultipartUpload(_)
+        | Op::UploadPart(_)
+        | Op::UploadPartCopy(_)
+        | Op::CompleteMultipartUpload(_) => Action::PutObject,
+        Op::ListParts(_) => Action::ListMultipartUploadParts,
+        Op::AbortMultipartUpload(_) => Action::AbortMultipartUpload,
+        Op::NotImplemented(_) => return None,
+    })
+}
+
+/// The current version and a named one are different things to policies.
+fn by_version(version: Option<VersionId>, current: Action, explicit: Action) -> Action {
+    match version {
+        None => current,
+        Some(_) => explicit,
+    }
+}
+
+fn unset_config_action(kind: UnsetConfiguration) -> Action {
+    match kind {
+        UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
+        UnsetConfiguration::Cors => Action::GetBucketCORS,
+        UnsetConfiguration::Lifecycle => Action::GetLifecycleConfiguration,
+        UnsetConfiguration::Logging => Action::GetBucketLogging,
+        UnsetConfiguration::Notification => Action::GetBucketNotification,
+        UnsetConfiguration::ObjectLock => Action::GetBucketObjectLockConfiguration,
+        UnsetConfiguration::OwnershipControls => Action::GetBucketOwnershipControls,
+        UnsetConfiguration::PublicAccessBlock => Action::GetBucketPublicAccessBlock,
+        UnsetConfiguration::Replication => Action::GetReplicationConfiguration,
+        UnsetConfiguration::RequestPayment => Action::GetBucketRequestPayment,
+        UnsetConfiguration::Website => Action::GetBucketWebsite,
+    }
+}

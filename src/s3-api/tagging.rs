@@ -1,0 +1,97 @@
+//! Tags of objects.
+
+use http::StatusCode;
+use hyper::body::Incoming;
+use s3_types::{BodyHeaders, ErrorCode, ObjectTarget, S3Error, TagSet, TagTarget};
+use store::ObjectMetadata;
+use types::VersionId;
+
+use crate::body::{BodyState, PayloadAuth, RequestBody};
+use crate::error::map_store_error;
+use crate::handler::{S3Handler, S3Request};
+use crate::object::{delete_marker_error, find, with_version};
+use crate::response::S3Response;
+
+/// Ten tags of the longest names and values fit, also where every character is escaped.
+const TAGS_LEN_MAX: u64 = 64 << 10;
+
+pub(crate) async fn get(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let target = (&op.bucket, &op.key, op.version);
+    let (found, versioned) = find(handler, req, target, "GET").await?;
+    let tags = TagSet::new(found.metadata.tags, TagTarget::Object)?;
+    let response = S3Response::xml(StatusCode::OK, s3_types::tagging(&tags));
+    Ok(with_version(response, versioned, found.header.version))
+}
+
+/// What a request wants to tag an object with. It is read before anybody knows whether the request may do that, since
+/// policies ask for it: so it must be short.
+pub(crate) async fn read_tags(
+    incoming: Incoming,
+    headers: &BodyHeaders,
+    payload_auth: Result<PayloadAuth, S3Error>,
+    body_state: BodyState,
+) -> Result<TagSet, S3Error> {
+    let body = RequestBody::new(
+        incoming,
+        headers,
+        payload_auth?,
+        body_state,
+        ObjectMetadata::default(),
+    )?;
+    if body.size() > TAGS_LEN_MAX {
+        return Err(ErrorCode::EntityTooLarge.into());
+    }
+    s3_types::parse_tagging(&body.read_document().await?, TagTarget::Object)
+}
+
+pub(crate) async fn put(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let tags = req.tags.as_ref().ok_or(ErrorCode::InternalError)?;
+    let (version, versioned) = set(handler, op, req, tags.pairs().to_vec(), "PUT").await?;
+    Ok(with_version(
+        S3Response::empty(StatusCode::OK),
+        versioned,
+        version,
+    ))
+}
+
+pub(crate) async fn delete(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let (version, versioned) = set(handler, op, req, Vec::new(), "DELETE").await?;
+    let response = S3Response::empty(StatusCode::NO_CONTENT);
+    Ok(with_version(response, versioned, version))
+}
+
+/// Replaces the tags. Says of which version, and whether the bucket ever kept versions.
+async fn set(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+    tags: Vec<(String, String)>,
+    method: &'static str,
+) -> Result<(VersionId, bool), S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    let update = handler
+        .store
+        .set_tags(bucket.id(), &op.key, op.version, tags);
+    let versioned = bucket.versioning != cluster_state::Versioning::Off;
+    match update.await {
+        Ok(version) => Ok((version, versioned)),
+        Err(store::Error::DeleteMarker { version, modified }) => {
+            Err(delete_marker_error(op.version, version, modified, method))
+        }
+        Err(error) => Err(map_store_error(&error)),
+    }
+}

@@ -1,0 +1,330 @@
+//! Wishes for encryption with keys of the server (SSE-S3 and SSE-KMS): in headers, and as the default of a bucket.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::HeaderMap;
+
+use crate::error::{ErrorCode, S3Error};
+use crate::header_value::non_empty_header;
+use crate::op::Op;
+use crate::sse_c::CustomerKeys;
+use crate::xml::{Document, Element};
+
+const SSE_HEADER: &str = "x-amz-server-side-encryption";
+const KEY_ID_HEADER: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const CONTEXT_HEADER: &str = "x-amz-server-side-encryption-context";
+/// What the names of keys begin with, where AWS says more.
+const KEY_ARN_PREFIX: &str = "arn:aws:kms:";
+/// The longest name of a key.
+const KEY_LEN_MAX: usize = 255;
+/// Configurations of buckets are short.
+const BODY_MAX: usize = 64 << 10;
+/// What their rule may hold.
+const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
+const BUCKET_KEY: &str = "BucketKeyEnabled";
+const BLOCKED: &str = "BlockedEncryptionTypes";
+
+/// Which key of the server an object is to be encrypted with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Encryption {
+    /// The one that the server chooses: `AES256`, SSE-S3.
+    SseS3,
+    /// One that the client may name: `aws:kms`, SSE-KMS.
+    SseKms {
+        /// Its name. `None`: the default key.
+        key: Option<String>,
+        /// The encryption context, as it was sent; empty if there is none.
+        context: String,
+    },
+}
+
+/// What a bucket was told, as it was written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketEncryption {
+    /// For objects whose client says nothing.
+    pub default: Encryption,
+    /// What was said of `BucketKeyEnabled`. There always is a key for each bucket.
+    pub bucket_key: Option<bool>,
+}
+
+impl BucketEncryption {
+    /// As if an object's client had asked for it.
+    pub fn into_encryption(self) -> Encryption {
+        match self.default {
+            Encryption::SseS3 => Encryption::SseS3,
+            Encryption::SseKms { key, context } => Encryption::SseKms {
+                key: key.map(|key| key_name(&key).to_owned()),
+                context,
+            },
+        }
+    }
+}
+
+impl Encryption {
+    /// What a request's headers ask for (S3 API Reference, `PutObject`).
+    pub(crate) fn from_headers(
+        headers: &HeaderMap,
+        op: &Op,
+        keys: &CustomerKeys,
+    ) -> Result<Option<Self>, S3Error> {
+        let (method, key) = (
+            non_empty_header(headers, SSE_HEADER)?,
+            non_empty_header(headers, KEY_ID_HEADER)?,
+        );
+        let context = non_empty_header(headers, CONTEXT_HEADER)?;
+        let Some(method) = method else {
+            let stray = [(KEY_ID_HEADER, key), (CONTEXT_HEADER, context)];
+            let stray = stray
+                .into_iter()
+                .find_map(|(name, value)| Some((name, value?)));
+            return stray.map_or(Ok(None), |(name, value)| {
+                let text = format!("{name} needs {SSE_HEADER}: aws:kms.");
+                Err(S3Error::invalid_argument(name, &value, text))
+            });
+        };
+        // MinIO's libraries say it again in the course of an upload, whose begin has decided.
+        if matches!(
+            op,
+            Op::UploadPart(_) | Op::UploadPartCopy(_) | Op::CompleteMultipartUpload(_)
+        ) {
+            return Ok(None);
+        }
+        let creates_object = matches!(
+            op,
+            Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
+        );
+        if op.key().is_some() && !creates_object {
+            let text = format!("{SSE_HEADER} header is not supported for this operation.");
+            return Err(S3Error::invalid_argument(SSE_HEADER, &method, text));
+        }
+        if keys.object.is_some() {
+            let text = "Server Side Encryption with Customer provided key is incompatible with the encryption method specified";
+            return Err(S3Error::invalid_argument(SSE_HEADER, &method, text));
+        }
+        let requested = Self::from_algorithm(&method, key)?;
+        match (requested, context) {
+            (Self::SseKms { key, .. }, Some(context)) => {
+                check_context(&context)?;
+                Ok(Some(Self::SseKms { key, context }))
+            }
+            (Self::SseS3, Some(context)) => {
+                let text = format!("{CONTEXT_HEADER} needs {SSE_HEADER}: aws:kms.");
+                Err(S3Error::invalid_argument(CONTEXT_HEADER, &context, text))
+            }
+            (requested, None) => Ok(Some(requested)),
+        }
+    }
+
+    fn from_algorithm(method: &str, key: Option<String>) -> Result<Self, S3Error> {
+        match (method, key) {
+            ("AES256", None) => Ok(Self::SseS3),
+            ("aws:kms", key) => Ok(Self::SseKms {
+                key: key.map(|key| parse_key_id(&key)).transpose()?,
+                context: String::new(),
+            }),
+            ("aws:kms:dsse", _) => Err(S3Error::not_implemented("Encryption in two layers")),
+            ("AES256", Some(key)) => {
+                let text = format!("{KEY_ID_HEADER} needs {SSE_HEADER}: aws:kms.");
+                Err(S3Error::invalid_argument(KEY_ID_HEADER, &key, text))
+            }
+            (other, _) => {
+                let text = "The encryption method specified is not supported";
+                Err(S3Error::invalid_argument(SSE_HEADER, other, text))
+            }
+        }
+    }
+}
+
+/// A key's name without what AWS has in front.
+pub fn key_name(key: &str) -> &str {
+    key.strip_prefix(KEY_ARN_PREFIX).unwrap_or(key)
+}
+
+fn parse_key_id(key: &str) -> Result<String, S3Error> {
+    let name = key_name(key);
+    match (1..=KEY_LEN_MAX).contains(&name.len()) {
+        true => Ok(name.to_owned()),
+        false => Err(S3Error::invalid_argument(
+            KEY_ID_HEADER,
+            key,
+            "Invalid keyId",
+        )),
+    }
+}
+
+/// A key's name as clients read it.
+pub fn key_arn(name: &str) -> String {
+    format!("{KEY_ARN_PREFIX}{name}")
+}
+
+/// An encryption context is a JSON object of strings, in base64.
+pub fn check_context(context: &str) -> Result<(), S3Error> {
+    let decoded = BASE64_STANDARD.decode(context).ok();
+    let pairs = decoded.and_then(|json| serde_json::from_slice(&json).ok());
+    let _: BTreeMap<String, String> = pairs.ok_or_else(|| {
+        let text = format!(
+            "The header '{CONTEXT_HEADER}' shall be Base64-encoded UTF-8 string holding JSON which represents a string-string map"
+        );
+        S3Error::invalid_argument(CONTEXT_HEADER, context, text)
+    })?;
+    Ok(())
+}
+
+/// Reads the body of `PutBucketEncryption`: one rule, which says what happens to objects whose client says nothing.
+pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
+    let root = Element::parse(body, "ServerSideEncryptionConfiguration", BODY_MAX)?;
+    root.allow_only(&["Rule"])?;
+    let rule = root.required_child("Rule")?;
+    rule.allow_only(&[DEFAULT, BUCKET_KEY, BLOCKED])?;
+    if let Some(blocked) = rule.child(BLOCKED)?
+        && let Some(kind) = blocked.child("EncryptionType")?
+        && kind.trimmed_text()? != "NONE"
+    {
+        return Err(S3Error::not_implemented("To block a type of encryption"));
+    }
+    let bucket_key = rule
+        .child(BUCKET_KEY)?
+        .map(Element::trimmed_text)
+        .transpose()?;
+    let bucket_key = bucket_key.map(str::parse).transpose();
+    let default = rule.required_child(DEFAULT)?;
+    default.allow_only(&["SSEAlgorithm", "KMSMasterKeyID"])?;
+    let method = default.required_child("SSEAlgorithm")?.trimmed_text()?;
+    let key_id = default.child("KMSMasterKeyID")?.map(Element::trimmed_text);
+    let key_id = key_id.transpose()?.filter(|key| !key.is_empty());
+    let key_id = key_id.map(str::to_owned);
+    let default = Encryption::from_algorithm(method, key_id.clone());
+    let mut default = default.map_err(|error| match error.code {
+        ErrorCode::NotImplemented => error,
+        _ => ErrorCode::MalformedXML.into(),
+    })?;
+    if let Encryption::SseKms { key, .. } = &mut default {
+        *key = key_id;
+    }
+    Ok(BucketEncryption {
+        default,
+        bucket_key: bucket_key.map_err(|_| ErrorCode::MalformedXML)?,
+    })
+}
+
+/// The answer to `GetBucketEncryption`.
+pub fn encryption_configuration(encryption: &BucketEncryption) -> String {
+    let mut document = Document::new("ServerSideEncryptionConfiguration");
+    document.element("Rule", |d| {
+        d.element(DEFAULT, |d| match &encryption.default {
+            Encryption::SseS3 => d.text("SSEAlgorithm", "AES256"),
+            Encryption::SseKms { key, .. } => {
+                d.text("SSEAlgorithm", "aws:kms");
+                if let Some(key) = key {
+                    d.text("KMSMasterKeyID", key);
+                }
+            }
+        });
+        if let Some(enabled) = encryption.bucket_key {
+            d.text(BUCKET_KEY, &enabled.to_string());
+        }
+    });
+    document.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderName, Method};
+
+    use super::*;
+    use crate::{Domains, parse};
+
+    fn read(
+        method: &Method,
+        target: &str,
+        fields: &[(&str, &str)],
+    ) -> Result<Option<Encryption>, ErrorCode> {
+        let mut headers = HeaderMap::new();
+        headers.insert("host", "localhost".parse().unwrap());
+        for (name, value) in fields {
+            let name = HeaderName::try_from(format!("{SSE_HEADER}{name}")).unwrap();
+            headers.insert(name, value.parse().unwrap());
+        }
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let request = parse(method, path, query, &headers, &Domains::default());
+        request
+            .map(|request| request.encryption)
+            .map_err(|error| error.code)
+    }
+
+    #[test]
+    fn parses_sse_headers() {
+        let put = |fields: &[(&str, &str)]| read(&Method::PUT, "/abc/k", fields);
+        let context = BASE64_STANDARD.encode(r#"{"a":"b"}"#);
+        let sse_kms = |key: Option<&str>, context: &str| {
+            let (key, context) = (key.map(str::to_owned), context.to_owned());
+            Ok(Some(Encryption::SseKms { key, context }))
+        };
+        assert_eq!(put(&[]), Ok(None));
+        assert_eq!(put(&[("", "AES256")]), Ok(Some(Encryption::SseS3)));
+        assert_eq!(put(&[("", "aws:kms")]), sse_kms(None, ""));
+        let all = [
+            ("", "aws:kms"),
+            ("-aws-kms-key-id", "arn:aws:kms:k"),
+            ("-context", &context),
+        ];
+        assert_eq!(put(&all), sse_kms(Some("k"), &context));
+        assert_eq!(put(&[("", "aws:kms:dsse")]), Err(ErrorCode::NotImplemented));
+        for invalid in [
+            &[("", "AES128")][..],
+            &[("-aws-kms-key-id", "k")],
+            &[("", "AES256"), ("-aws-kms-key-id", "k")],
+            &[("", "AES256"), ("-context", &context)],
+            &[("", "aws:kms"), ("-context", "e30")],
+            &[("", "aws:kms"), ("-context", "W10=")],
+        ] {
+            assert_eq!(put(invalid), Err(ErrorCode::InvalidArgument), "{invalid:?}");
+        }
+        assert_eq!(read(&Method::POST, "/abc/k?uploadId=u", &all), Ok(None));
+        let part = read(&Method::PUT, "/abc/k?partNumber=1&uploadId=u", &all);
+        assert_eq!(part, Ok(None));
+        for (method, target) in [(Method::GET, "/abc/k"), (Method::PUT, "/abc/k?tagging")] {
+            let result = read(&method, target, &[("", "AES256")]);
+            assert_eq!(result, Err(ErrorCode::InvalidArgument), "{method} {target}");
+        }
+    }
+
+    #[test]
+    fn bucket_encryption_round_trips() {
+        let sse_kms = |key: Option<&str>| Encryption::SseKms {
+            key: key.map(str::to_owned),
+            context: String::new(),
+        };
+        for (default, bucket_key) in [
+            (Encryption::SseS3, Some(false)),
+            (sse_kms(None), None),
+            (sse_kms(Some("k")), Some(true)),
+            (sse_kms(Some("arn:aws:kms:k")), None),
+        ] {
+            let encryption = BucketEncryption {
+                default,
+                bucket_key,
+            };
+            let document = encryption_configuration(&encryption);
+            assert_eq!(parse_encryption(document.as_bytes()), Ok(encryption));
+        }
+        let rule = |rule: &str| {
+            let body = format!(
+                "<ServerSideEncryptionConfiguration>{rule}</ServerSideEncryptionConfiguration>"
+            );
+            parse_encryption(body.as_bytes()).map_err(|error| error.code)
+        };
+        let blocking = |kind: &str| {
+            let default = format!("<{DEFAULT}><SSEAlgorithm>AES256</SSEAlgorithm></{DEFAULT}>");
+            let blocked = format!("<{BLOCKED}><EncryptionType>{kind}</EncryptionType></{BLOCKED}>");
+            rule(&format!("<Rule>{default}{blocked}</Rule>")).map(BucketEncryption::into_encryption)
+        };
+        assert_eq!(blocking("NONE"), Ok(Encryption::SseS3));
+        assert_eq!(blocking("SSE-C"), Err(ErrorCode::NotImplemented));
+        for invalid in ["", "<Rule/>", "<Rule><X/></Rule>"] {
+            assert_eq!(rule(invalid), Err(ErrorCode::MalformedXML), "{invalid}");
+        }
+    }
+}

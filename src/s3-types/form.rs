@@ -1,0 +1,196 @@
+//! Uploads from HTML forms (S3 API Reference, "POST Object"; RFC 7578): fields, then a file.
+
+mod file;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use http::header::{CONTENT_TYPE, HOST, REFERER, USER_AGENT};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use memchr::memmem::find;
+
+pub use self::file::FormFile;
+use crate::error::{ErrorCode, S3Error};
+use crate::header_value::non_empty_header;
+
+/// What may come before the file.
+const FIELDS_LEN_MAX: usize = 20 << 10;
+/// How often the name of the file is put into a key: a short form must not become a long one.
+const FILENAME_EXPANSIONS_MAX: usize = 8;
+/// RFC 2046, section 5.1.1.
+const BOUNDARY_LEN_MAX: usize = 70;
+/// What the fields begin with that stand for headers of `PutObject`.
+const HEADER_FIELD_PREFIXES: [&str; 19] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-md5",
+    "content-type",
+    "expires",
+    "if-match",
+    "if-none-match",
+    "x-amz-checksum-",
+    "x-amz-expected-bucket-owner",
+    "x-amz-grant-",
+    "x-amz-meta-",
+    "x-amz-object-lock-",
+    "x-amz-server-side-encryption",
+    "x-amz-storage-class",
+    "x-amz-tagging",
+    "x-amz-website-redirect-location",
+    "x-amz-write-offset-bytes",
+];
+
+/// What a form says before its file. No `Debug`: it may hold a key.
+pub struct Form {
+    /// By their names in lower case. In `key`, the name of the file stands for `${filename}`.
+    pub fields: BTreeMap<String, String>,
+    /// Where in the body the file begins.
+    pub file_offset: usize,
+    /// What ends each part.
+    delimiter: Vec<u8>,
+}
+
+impl Form {
+    /// Reads the begin of a body. `None` if more of it is needed.
+    pub fn parse(headers: &HeaderMap, prefix: &[u8]) -> Result<Option<Self>, S3Error> {
+        let bounded = prefix.get(..FIELDS_LEN_MAX).unwrap_or(prefix);
+        match Self::parse_fields(delimiter(headers)?, bounded)? {
+            None if prefix.len() >= FIELDS_LEN_MAX => {
+                Err(ErrorCode::MaxPostPreDataLengthExceededError.into())
+            }
+            form => Ok(form),
+        }
+    }
+
+    fn parse_fields(delimiter: Vec<u8>, prefix: &[u8]) -> Result<Option<Self>, S3Error> {
+        let mut fields = BTreeMap::<String, String>::new();
+        let mut next = split(prefix, delimiter.trim_ascii_start()).map(|(_, rest)| rest);
+        while let Some(part) = next {
+            if part.starts_with(b"--") {
+                return Err(S3Error::invalid_argument(
+                    "file",
+                    "0",
+                    "POST requires exactly one file upload per request.",
+                ));
+            }
+            let Some((head, content)) = split(part, b"\r\n\r\n") else {
+                break;
+            };
+            let mut lines = text(head)?.lines().filter_map(|line| line.split_once(':'));
+            let line = lines.find(|(name, _)| name.eq_ignore_ascii_case("content-disposition"));
+            let param = |name| parameter(line?.1, name);
+            let name = param("name")
+                .ok_or(ErrorCode::MalformedPOSTRequest)?
+                .to_ascii_lowercase();
+            if name == "file" {
+                let file = param("filename").and_then(|path| path.rsplit(['/', '\\']).next());
+                if let Some(key) = fields.get_mut("key") {
+                    *key = key.replacen(
+                        "${filename}",
+                        file.unwrap_or_default(),
+                        FILENAME_EXPANSIONS_MAX,
+                    );
+                }
+                let file_offset = prefix.len() - content.len();
+                return Ok(Some(Self {
+                    fields,
+                    file_offset,
+                    delimiter,
+                }));
+            }
+            let Some((value, rest)) = split(content, &delimiter) else {
+                break;
+            };
+            if fields
+                .insert(name.clone(), text(value)?.to_owned())
+                .is_some()
+            {
+                return Err(S3Error::invalid_argument(
+                    &name,
+                    "",
+                    "A field of the form came twice.",
+                ));
+            }
+            next = Some(rest);
+        }
+        Ok(None)
+    }
+
+    /// The value of a field, unless it is empty.
+    pub fn field(&self, name: &str) -> Option<&str> {
+        self.fields
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
+    }
+
+    /// The headers of a `PutObject` that does the same. Of those that were sent, which no policy of a form covers, it has only
+    /// what tells who calls whom.
+    pub fn headers(&self, sent: &HeaderMap) -> Result<HeaderMap, S3Error> {
+        let forwarded = [HOST, REFERER, USER_AGENT].into_iter();
+        let mut headers: HeaderMap = forwarded
+            .filter_map(|name| Some((name.clone(), sent.get(name)?.clone())))
+            .collect();
+        for (name, value) in &self.fields {
+            let name = match name.as_str() {
+                "acl" | "x-amz-acl" => "x-amz-acl",
+                name if HEADER_FIELD_PREFIXES
+                    .iter()
+                    .any(|known| name.starts_with(known)) =>
+                {
+                    name
+                }
+                name if name.starts_with("x-minio-") => {
+                    return Err(S3Error::not_implemented(&format!("The form field {name}")));
+                }
+                _ => continue,
+            };
+            let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+            else {
+                return Err(S3Error::invalid_argument(
+                    name,
+                    "",
+                    "This field cannot be a header.",
+                ));
+            };
+            headers.insert(name, value);
+        }
+        Ok(headers)
+    }
+}
+
+fn delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
+    let kind = non_empty_header(headers, CONTENT_TYPE.as_str())?.unwrap_or_default();
+    if !kind.to_ascii_lowercase().starts_with("multipart/form-data") {
+        let reason = "Bucket POST must be of the enclosure-type multipart/form-data";
+        return Err(S3Error::from(ErrorCode::PreconditionFailed).with_detail("Condition", reason));
+    }
+    let boundary =
+        parameter(&kind, "boundary").filter(|it| (1..=BOUNDARY_LEN_MAX).contains(&it.len()));
+    Ok(format!("\r\n--{}", boundary.ok_or(ErrorCode::MalformedPOSTRequest)?).into())
+}
+
+/// A parameter of a header. Browsers write a quote within quotes as `%22`, and a backslash as it is.
+fn parameter<'a>(header: &'a str, expected: &str) -> Option<&'a str> {
+    let mut is_quoted = false;
+    let parameters = header.split(move |next| {
+        is_quoted ^= next == '"';
+        next == ';' && !is_quoted
+    });
+    let mut pairs = parameters.filter_map(|pair| pair.split_once('='));
+    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(expected))?;
+    Some(value.trim().trim_matches('"'))
+}
+
+fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (before, rest) = bytes.split_at_checked(find(bytes, separator)?)?;
+    Some((before, rest.strip_prefix(separator)?))
+}
+
+fn text(bytes: &[u8]) -> Result<&str, S3Error> {
+    str::from_utf8(bytes).map_err(|_| ErrorCode::MalformedPOSTRequest.into())
+}

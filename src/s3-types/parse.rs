@@ -1,0 +1,253 @@
+//! From a request's head to an operation.
+
+mod bucket;
+mod feature;
+mod object;
+
+use std::borrow::Cow;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+
+use crate::body::{BodyHeaders, ChecksumTarget};
+use crate::checksum::{ChecksumAlgorithm, Checksummer};
+use crate::encryption::Encryption;
+use crate::error::{ErrorCode, S3Error};
+use crate::header_value::non_empty_header;
+use crate::op::{ListBuckets, NotImplemented, Op};
+use crate::parse::bucket::bucket_op;
+use crate::parse::object::object_op;
+use crate::query::Query;
+use crate::sse_c::CustomerKeys;
+use crate::target::{Domains, Target};
+use crate::token::token_position;
+use crate::xml::Owner;
+
+pub use crate::parse::feature::Feature;
+
+/// Query parameters that signers add and that never stand for a header.
+const SIGNER_PARAMETERS: [&str; 8] = [
+    "x-amz-algorithm",
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-signedheaders",
+    "x-amz-signature",
+    "x-amz-security-token",
+    "x-amz-sdk-checksum-algorithm",
+];
+
+/// A parsed request.
+pub struct Request {
+    /// What to do.
+    pub op: Op,
+    /// What the headers promise about the body.
+    pub body: BodyHeaders,
+    /// Keys that the client brings.
+    pub keys: CustomerKeys,
+    /// Which key of the server's an object is to have.
+    pub encryption: Option<Encryption>,
+    /// Something that the headers ask for and this server does not have. A request with such a
+    /// wish is answered `NotImplemented`, never half-fulfilled.
+    pub unsupported: Option<Feature>,
+    /// Optional fields that policies can test, and that `op` does not record.
+    pub explicit: ExplicitFields,
+    /// The owners that the bucket and a copy's source bucket are required to have.
+    expected_owners: [Option<String>; 2],
+}
+
+/// Optional request fields that are ignored, or that [`Op`] replaces with a default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExplicitFields {
+    /// The value of `x-amz-acl`.
+    pub canned_acl: Option<String>,
+    /// Whether `x-amz-storage-class` has a value.
+    pub storage_class: bool,
+    /// Whether `x-amz-metadata-directive` has a value.
+    pub metadata_directive: bool,
+}
+
+impl Request {
+    /// Checks that the server can do exactly what the request specifies.
+    ///
+    /// # Errors
+    ///
+    /// - `NotImplemented` if the request needs an unsupported [`Feature`].
+    /// - `AccessDenied` if it expects a bucket owner other than `owner`.
+    pub fn check_requirements(&self, owner: &Owner) -> Result<(), S3Error> {
+        if let Some(feature) = &self.unsupported {
+            return Err(feature.clone().into_error());
+        }
+        if self
+            .expected_owners
+            .iter()
+            .flatten()
+            .any(|id| *id != owner.id)
+        {
+            let message = "The expected bucket owner does not match. Omit it, or use the owner \
+                           ID that ListBuckets returns.";
+            return Err(S3Error::new(ErrorCode::AccessDenied, message));
+        }
+        Ok(())
+    }
+}
+
+/// Parses the head of a request. `path` and `query` are as they were sent, still encoded; the
+/// host is read from the headers. [`Request::check_requirements`] rejects unsupported fields.
+///
+/// The result depends on the request alone: nothing has been authorised, nothing looked up.
+pub fn parse(
+    method: &Method,
+    path: &str,
+    query: &str,
+    headers: &HeaderMap,
+    domains: &Domains,
+) -> Result<Request, S3Error> {
+    let query = Query::parse(query)?;
+    let headers = merge_query_headers(headers, &query);
+    let target = Target::parse(path, &headers, domains)?;
+    let head = RequestHead {
+        method,
+        query: &query,
+        headers: &headers,
+    };
+    let op = match target {
+        Target::Service => service_op(&head)?,
+        Target::Bucket(bucket) => bucket_op(&head, bucket)?,
+        Target::Object(bucket, key) => object_op(&head, bucket, key)?,
+    };
+    let checksum_target = match op {
+        Op::CompleteMultipartUpload(_) => ChecksumTarget::Object,
+        _ => ChecksumTarget::Body,
+    };
+    let keys = CustomerKeys::from_headers(&headers)?;
+    Ok(Request {
+        body: BodyHeaders::from_headers(&headers, checksum_target)?,
+        encryption: Encryption::from_headers(&headers, &op, &keys)?,
+        keys,
+        unsupported: Feature::detect(&head, &op)?,
+        explicit: ExplicitFields {
+            canned_acl: non_empty_header(&headers, "x-amz-acl")?,
+            storage_class: non_empty_header(&headers, "x-amz-storage-class")?.is_some(),
+            metadata_directive: non_empty_header(&headers, "x-amz-metadata-directive")?.is_some(),
+        },
+        expected_owners: [
+            non_empty_header(&headers, "x-amz-expected-bucket-owner")?,
+            non_empty_header(&headers, "x-amz-source-expected-bucket-owner")?,
+        ],
+        op,
+    })
+}
+
+/// The parts of a request that decide its operation.
+struct RequestHead<'a> {
+    method: &'a Method,
+    query: &'a Query,
+    headers: &'a HeaderMap,
+}
+
+impl RequestHead<'_> {
+    fn method_not_allowed(&self) -> S3Error {
+        S3Error::from(ErrorCode::MethodNotAllowed).with_detail("Method", self.method.as_str())
+    }
+
+    /// The one parameter of `names` that the query has. Two of them are refused, since it would
+    /// be unclear which operation was authorised.
+    fn selector(&self, names: &[&'static str]) -> Result<Option<&'static str>, S3Error> {
+        let mut found: Option<&'static str> = None;
+        for name in names {
+            if !self.query.has(name) {
+                continue;
+            }
+            if let Some(other) = found {
+                return Err(S3Error::invalid_argument(
+                    "ResourceType",
+                    name,
+                    format!("Conflicting query string parameters: {other}, {name}"),
+                ));
+            }
+            found = Some(name);
+        }
+        Ok(found)
+    }
+}
+
+/// Presigned requests may carry `x-amz-*` headers in the query, where the signature covers them
+/// (S3 API Reference, "Authenticating requests: using query parameters"). A header of the same
+/// name goes first. `x-amz-sdk-checksum-algorithm` is left there: signers add it to URLs whose
+/// body they do not know yet. So is the checksum of no bytes, which the SDK for JavaScript adds to
+/// those by default.
+fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, HeaderMap> {
+    let mut headers = Cow::Borrowed(headers);
+    if !is_presigned(query) {
+        return headers;
+    }
+    for (name, value) in query.pairs() {
+        let lower = name.to_ascii_lowercase();
+        if !lower.starts_with("x-amz-") || SIGNER_PARAMETERS.contains(&lower.as_str()) {
+            continue;
+        }
+        let empty_checksum = |algorithm| Checksummer::new(algorithm).finish().to_base64();
+        if ChecksumAlgorithm::from_header(&lower).is_some_and(|kind| empty_checksum(kind) == *value)
+        {
+            continue;
+        }
+        let (Ok(name), Ok(value)) = (
+            HeaderName::from_bytes(lower.as_bytes()),
+            // Space around it is not signed in V2.
+            HeaderValue::from_bytes(value.as_bytes().trim_ascii()),
+        ) else {
+            continue;
+        };
+        if !headers.contains_key(&name) {
+            headers.to_mut().insert(name, value);
+        }
+    }
+    headers
+}
+
+fn is_presigned(query: &Query) -> bool {
+    query.has("X-Amz-Signature") || query.has("Signature")
+}
+
+fn service_op(head: &RequestHead<'_>) -> Result<Op, S3Error> {
+    let not_implemented = |name| {
+        Ok(Op::NotImplemented(NotImplemented {
+            name,
+            bucket: None,
+            key: None,
+        }))
+    };
+    match *head.method {
+        Method::GET if head.query.has("events") => not_implemented("ListenNotification"),
+        Method::GET => list_buckets(head.query).map(Op::ListBuckets),
+        Method::POST => not_implemented("AssumeRole"),
+        Method::OPTIONS => not_implemented("Preflight"),
+        _ => Err(head.method_not_allowed()),
+    }
+}
+
+fn list_buckets(query: &Query) -> Result<ListBuckets, S3Error> {
+    const PAGE_MAX: u32 = 10_000;
+    let buckets_max = query
+        .non_empty("max-buckets")
+        .map(|text| match text.parse::<u32>() {
+            Ok(count @ 1..=PAGE_MAX) => Ok(count),
+            _ => {
+                let message = "Argument max-buckets must be an integer between 1 and 10000";
+                Err(S3Error::invalid_argument("max-buckets", &text, message))
+            }
+        })
+        .transpose()?;
+    Ok(ListBuckets {
+        prefix: query.value_or_empty("prefix"),
+        after: query
+            .non_empty("continuation-token")
+            .map(|token| token_position(&token))
+            .transpose()?,
+        buckets_max,
+        region: query.non_empty("bucket-region"),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,320 @@
+//! Operations on a bucket.
+
+use http::Method;
+use types::BucketName;
+
+use crate::error::S3Error;
+use crate::op::{
+    BucketTarget, Encoding, GetAbsentConfiguration, ListMultipartUploads, ListObjectVersions,
+    ListObjects, ListObjectsV2, ListScope, NotImplemented, Op,
+};
+use crate::parse::RequestHead;
+use crate::query::{Query, parse_version};
+use crate::token::token_position;
+use crate::unset_config::UnsetConfiguration;
+
+/// Parameters that turn a request for a bucket into another one.
+const SELECTORS: [&str; 42] = [
+    "abac",
+    "accelerate",
+    "acl",
+    "analytics",
+    "cors",
+    "default-storage-class",
+    "delete",
+    "encryption",
+    "events",
+    "intelligent-tiering",
+    "inventory",
+    "lifecycle",
+    "location",
+    "logging",
+    "metadataAnnotationTable",
+    "metadataConfiguration",
+    "metadataInventoryTable",
+    "metadataJournalTable",
+    "metadataTable",
+    "metrics",
+    "minio-inventory",
+    "notification",
+    "object-lock",
+    "ownershipControls",
+    "policy",
+    "policyStatus",
+    "publicAccessBlock",
+    "qos",
+    "qos-metrics",
+    "replication",
+    "replication-check",
+    "replication-metrics",
+    "replication-reset",
+    "replication-reset-cancel",
+    "replication-reset-status",
+    "requestPayment",
+    "session",
+    "tagging",
+    "uploads",
+    "versioning",
+    "versions",
+    "website",
+];
+
+/// The most entries of a page (S3 API Reference, `ListObjectsV2`).
+const PAGE_MAX: u32 = 1000;
+
+pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3Error> {
+    let Some(selector) = head.selector(&SELECTORS)? else {
+        return plain_bucket_op(head, bucket);
+    };
+    let target = BucketTarget {
+        bucket: bucket.clone(),
+    };
+    Ok(match (head.method, selector) {
+        (&Method::HEAD, _) => return Err(head.method_not_allowed()),
+        (&Method::GET, "location") => Op::GetBucketLocation(target),
+        (&Method::GET, "versioning") => Op::GetBucketVersioning(target),
+        (&Method::PUT, "versioning") => Op::PutBucketVersioning(target),
+        (&Method::GET, "tagging") => Op::GetBucketTagging(target),
+        (&Method::PUT, "tagging") => Op::PutBucketTagging(target),
+        (&Method::DELETE, "tagging") => Op::DeleteBucketTagging(target),
+        (&Method::GET, "policy") => Op::GetBucketPolicy(target),
+        (&Method::PUT, "policy") => Op::PutBucketPolicy(target),
+        (&Method::DELETE, "policy") => Op::DeleteBucketPolicy(target),
+        (&Method::GET, "policyStatus") => Op::GetBucketPolicyStatus(target),
+        (&Method::GET, "encryption") => Op::GetBucketEncryption(target),
+        (&Method::PUT, "encryption") => Op::PutBucketEncryption(target),
+        (&Method::DELETE, "encryption") => Op::DeleteBucketEncryption(target),
+        (&Method::GET, "acl") => Op::GetBucketAcl(target),
+        (&Method::PUT, "acl") => Op::PutBucketAcl(target),
+        (&Method::DELETE, "website") => Op::DeleteBucketWebsite(target),
+        (&Method::GET, "versions") => Op::ListObjectVersions(list_versions(head.query, bucket)?),
+        (&Method::GET, "uploads") => Op::ListMultipartUploads(list_uploads(head.query, bucket)?),
+        (&Method::POST, "delete") => Op::DeleteObjects(target),
+        (&Method::GET, selector) if unset_config(selector).is_some() => {
+            let kind = unset_config(selector).ok_or_else(|| head.method_not_allowed())?;
+            Op::GetAbsentConfiguration(GetAbsentConfiguration { bucket, kind })
+        }
+        (method, selector) => Op::NotImplemented(NotImplemented {
+            name: unimplemented_name(method, selector).ok_or_else(|| head.method_not_allowed())?,
+            bucket: Some(bucket),
+            key: None,
+        }),
+    })
+}
+
+fn plain_bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3Error> {
+    let not_implemented = |bucket, name| {
+        Ok(Op::NotImplemented(NotImplemented {
+            name,
+            bucket: Some(bucket),
+            key: None,
+        }))
+    };
+    match *head.method {
+        Method::GET => list_objects(head.query, bucket),
+        Method::HEAD => Ok(Op::HeadBucket(BucketTarget { bucket })),
+        Method::PUT => Ok(Op::CreateBucket(BucketTarget { bucket })),
+        Method::DELETE => Ok(Op::DeleteBucket(BucketTarget { bucket })),
+        Method::POST => Ok(Op::PostObject(BucketTarget { bucket })),
+        Method::OPTIONS => not_implemented(bucket, "Preflight"),
+        _ => Err(head.method_not_allowed()),
+    }
+}
+
+/// Configurations that can be read as absent, without naming one of several by its id.
+fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
+    Some(match selector {
+        "accelerate" => UnsetConfiguration::Accelerate,
+        "cors" => UnsetConfiguration::Cors,
+        "lifecycle" => UnsetConfiguration::Lifecycle,
+        "logging" => UnsetConfiguration::Logging,
+        "notification" => UnsetConfiguration::Notification,
+        "object-lock" => UnsetConfiguration::ObjectLock,
+        "ownershipControls" => UnsetConfiguration::OwnershipControls,
+        "publicAccessBlock" => UnsetConfiguration::PublicAccessBlock,
+        "replication" => UnsetConfiguration::Replication,
+        "requestPayment" => UnsetConfiguration::RequestPayment,
+        "website" => UnsetConfiguration::Website,
+        _ => return None,
+    })
+}
+
+/// The name of an operation that S3, or MinIO, has and this server has not.
+fn unimplemented_name(method: &Method, selector: &str) -> Option<&'static str> {
+    let [get, put, delete] = unimplemented_names(selector);
+    let name = match (method, selector) {
+        (&Method::GET, _) => get,
+        (&Method::PUT, _) => put,
+        (&Method::DELETE, _) => delete,
+        (&Method::POST, "metadataConfiguration") => "CreateBucketMetadataConfiguration",
+        (&Method::POST, "metadataTable") => "CreateBucketMetadataTableConfiguration",
+        (&Method::OPTIONS, _) => "Preflight",
+        _ => "",
+    };
+    (!name.is_empty()).then_some(name)
+}
+
+/// The names for GET, PUT and DELETE; "" where there is none, or it is there.
+fn unimplemented_names(selector: &str) -> [&'static str; 3] {
+    match selector {
+        "abac" => ["GetBucketAbac", "PutBucketAbac", ""],
+        "accelerate" => ["", "PutBucketAccelerateConfiguration", ""],
+        "analytics" => [
+            "GetBucketAnalyticsConfiguration",
+            "PutBucketAnalyticsConfiguration",
+            "DeleteBucketAnalyticsConfiguration",
+        ],
+        "cors" => ["", "PutBucketCors", "DeleteBucketCors"],
+        "default-storage-class" => [
+            "GetBucketDefaultStorageClass",
+            "PutBucketDefaultStorageClass",
+            "",
+        ],
+        "events" => ["ListenBucketNotification", "", ""],
+        "intelligent-tiering" => [
+            "GetBucketIntelligentTieringConfiguration",
+            "PutBucketIntelligentTieringConfiguration",
+            "DeleteBucketIntelligentTieringConfiguration",
+        ],
+        "inventory" => [
+            "GetBucketInventoryConfiguration",
+            "PutBucketInventoryConfiguration",
+            "DeleteBucketInventoryConfiguration",
+        ],
+        "lifecycle" => [
+            "",
+            "PutBucketLifecycleConfiguration",
+            "DeleteBucketLifecycle",
+        ],
+        "logging" => ["", "PutBucketLogging", ""],
+        "metadataAnnotationTable" => ["", "UpdateBucketMetadataAnnotationTableConfiguration", ""],
+        "metadataConfiguration" => [
+            "GetBucketMetadataConfiguration",
+            "",
+            "DeleteBucketMetadataConfiguration",
+        ],
+        "metadataInventoryTable" => ["", "UpdateBucketMetadataInventoryTableConfiguration", ""],
+        "metadataJournalTable" => ["", "UpdateBucketMetadataJournalTableConfiguration", ""],
+        "metadataTable" => [
+            "GetBucketMetadataTableConfiguration",
+            "",
+            "DeleteBucketMetadataTableConfiguration",
+        ],
+        "metrics" => [
+            "GetBucketMetricsConfiguration",
+            "PutBucketMetricsConfiguration",
+            "DeleteBucketMetricsConfiguration",
+        ],
+        "notification" => ["", "PutBucketNotificationConfiguration", ""],
+        "object-lock" => ["", "PutObjectLockConfiguration", ""],
+        "ownershipControls" => [
+            "",
+            "PutBucketOwnershipControls",
+            "DeleteBucketOwnershipControls",
+        ],
+        "publicAccessBlock" => ["", "PutPublicAccessBlock", "DeletePublicAccessBlock"],
+        "replication" => ["", "PutBucketReplication", "DeleteBucketReplication"],
+        "requestPayment" => ["", "PutBucketRequestPayment", ""],
+        "session" => ["CreateSession", "", ""],
+        "website" => ["", "PutBucketWebsite", ""],
+        _ => unimplemented_minio_names(selector),
+    }
+}
+
+/// Returns the names of MinIO's own operations for GET, PUT and DELETE of a sub-resource.
+fn unimplemented_minio_names(selector: &str) -> [&'static str; 3] {
+    match selector {
+        "minio-inventory" => unimplemented_names("inventory"),
+        "qos" => ["GetBucketQOS", "PutBucketQOS", ""],
+        "qos-metrics" => ["GetBucketQOSMetrics", "", ""],
+        "replication-check" => ["CheckBucketReplication", "", ""],
+        "replication-metrics" => ["GetBucketReplicationMetrics", "", ""],
+        "replication-reset" => ["", "ResetBucketReplication", ""],
+        "replication-reset-cancel" => ["", "CancelBucketReplicationResync", ""],
+        "replication-reset-status" => ["GetBucketReplicationResyncStatus", "", ""],
+        _ => ["", "", ""],
+    }
+}
+
+fn list_objects(query: &Query, bucket: BucketName) -> Result<Op, S3Error> {
+    let scope = list_scope(query, "max-keys")?;
+    let Some(kind) = query.value("list-type") else {
+        return Ok(Op::ListObjects(ListObjects {
+            bucket,
+            scope,
+            marker: query.value_or_empty("marker"),
+        }));
+    };
+    if kind != "2" {
+        let message = "Invalid List Type specified in Request";
+        return Err(S3Error::invalid_argument("list-type", kind, message));
+    }
+    let continuation_token = query.value("continuation-token").map(str::to_owned);
+    if continuation_token.as_deref() == Some("") {
+        let message = "The continuation token provided is incorrect";
+        return Err(S3Error::invalid_argument("continuation-token", "", message));
+    }
+    Ok(Op::ListObjectsV2(ListObjectsV2 {
+        bucket,
+        scope,
+        start_after: query.non_empty("start-after"),
+        after: continuation_token
+            .as_deref()
+            .map(token_position)
+            .transpose()?,
+        continuation_token,
+        fetch_owner: query.flag("fetch-owner")?,
+    }))
+}
+
+fn list_scope(query: &Query, max: &str) -> Result<ListScope, S3Error> {
+    Ok(ListScope {
+        prefix: query.value_or_empty("prefix"),
+        delimiter: query.non_empty("delimiter"),
+        keys_max: query.count(max, PAGE_MAX)?,
+        encoding: encoding(query)?,
+        with_metadata: query.flag("metadata")?,
+    })
+}
+
+pub(super) fn encoding(query: &Query) -> Result<Encoding, S3Error> {
+    match query.non_empty("encoding-type").as_deref() {
+        None => Ok(Encoding::Plain),
+        Some(text) if text.eq_ignore_ascii_case("url") => Ok(Encoding::Url),
+        Some(other) => {
+            let message = "Invalid Encoding Method specified in Request";
+            Err(S3Error::invalid_argument("encoding-type", other, message))
+        }
+    }
+}
+
+fn list_versions(query: &Query, bucket: BucketName) -> Result<ListObjectVersions, S3Error> {
+    let key_marker = query.value_or_empty("key-marker");
+    let version_marker = query.non_empty("version-id-marker");
+    if let (Some(version), true) = (&version_marker, key_marker.is_empty()) {
+        let message = "A version-id marker cannot be specified without a key marker.";
+        return Err(S3Error::invalid_argument(
+            "version-id-marker",
+            version,
+            message,
+        ));
+    }
+    Ok(ListObjectVersions {
+        bucket,
+        scope: list_scope(query, "max-keys")?,
+        key_marker,
+        version_marker: version_marker.as_deref().map(parse_version).transpose()?,
+    })
+}
+
+fn list_uploads(query: &Query, bucket: BucketName) -> Result<ListMultipartUploads, S3Error> {
+    let key_marker = query.value_or_empty("key-marker");
+    Ok(ListMultipartUploads {
+        bucket,
+        scope: list_scope(query, "max-uploads")?,
+        upload_id_marker: query
+            .non_empty("upload-id-marker")
+            .filter(|_| !key_marker.is_empty()),
+        key_marker,
+    })
+}

@@ -1,0 +1,267 @@
+//! Detects headers and query parameters that change a request's meaning and are not supported.
+//!
+//! `docs/reference/s3-request-fields.md` lists how every known field is treated.
+
+use http::HeaderMap;
+
+use crate::checksum::ChecksumAlgorithm;
+use crate::error::{ErrorCode, S3Error};
+use crate::header_value::{length_header, non_empty_header};
+use crate::op::Op;
+use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
+
+/// Something that a request asks for and this server does not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Feature {
+    /// `x-amz-object-lock-*`, `x-amz-bucket-object-lock-enabled`.
+    ObjectLock,
+    /// An ACL that is not the owner's alone.
+    Acl,
+    /// `x-amz-website-redirect-location`.
+    WebsiteRedirect,
+    /// `x-amz-write-offset-bytes`.
+    Append,
+    /// `x-amz-meta-snowball-auto-extract` and `x-minio-extract`.
+    Extract,
+    /// `x-minio-force-delete`.
+    ForceDelete,
+    /// Conditions of directory buckets on a delete, which must not be ignored.
+    DeleteCondition,
+    /// A checksum that is not computed here, and so would not be compared.
+    Checksum,
+    /// A change of a sub-resource that S3 has got since this was written.
+    SubResource,
+    /// A write from MinIO's replication, which sets the version ID or modification time. Versions
+    /// arrive in any order, so treating it as a normal write would make old versions current.
+    Replication,
+    /// A header, by name, that this operation cannot honour.
+    Header(String),
+    /// A query parameter, by name, that this operation cannot honour.
+    Parameter(String),
+}
+
+impl Feature {
+    /// The answer to a request that asks for it.
+    pub fn into_error(self) -> S3Error {
+        let field = |kind: &str, name: &str| {
+            S3Error::not_implemented(&format!("The {kind} {name} in this request"))
+        };
+        S3Error::not_implemented(match self {
+            Self::Header(name) => return field("header", &name),
+            Self::Parameter(name) => return field("query parameter", &name),
+            Self::ObjectLock => "Object Lock",
+            Self::Acl => "An ACL other than private",
+            Self::WebsiteRedirect => "Website redirection",
+            Self::Append => "Appending to an object",
+            Self::Extract => "Extraction of archives",
+            Self::ForceDelete => "Forced deletion",
+            Self::DeleteCondition => "A condition on time or size of a deletion",
+            Self::Checksum => "A checksum other than CRC32, CRC32C, CRC64NVME, SHA1 and SHA256",
+            Self::SubResource => "The sub-resource that the query names",
+            Self::Replication => "Replication into this server",
+        })
+    }
+
+    pub(super) fn detect(head: &RequestHead<'_>, op: &Op) -> Result<Option<Self>, S3Error> {
+        if has_unknown_subresource(head, op) {
+            return Ok(Some(Self::SubResource));
+        }
+        if is_replicated_write(head, op) {
+            return Ok(Some(Self::Replication));
+        }
+        let headers = head.headers;
+        if let Some(feature) = headers
+            .keys()
+            .find_map(|name| Self::from_header(name.as_str()))
+        {
+            return Ok(Some(feature));
+        }
+        let is_enabled = |name| -> Result<bool, S3Error> {
+            Ok(non_empty_header(headers, name)?
+                .is_some_and(|value| !value.eq_ignore_ascii_case("false")))
+        };
+        if is_enabled("x-amz-bucket-object-lock-enabled")? {
+            return Ok(Some(Self::ObjectLock));
+        }
+        if is_enabled("x-amz-meta-snowball-auto-extract")? || is_enabled("x-minio-extract")? {
+            return Ok(Some(Self::Extract));
+        }
+        // Of an object, it means all that begin so.
+        if !head.method.is_safe() && is_enabled("x-minio-force-delete")? {
+            return Ok(Some(Self::ForceDelete));
+        }
+        for (name, value) in headers {
+            let value = String::from_utf8_lossy(value.as_bytes());
+            if !value.is_empty() && is_unsupported_header(head, op, name.as_str(), &value) {
+                return Ok(Some(Self::Header(name.to_string())));
+            }
+        }
+        for (name, value) in head.query.pairs() {
+            if !value.is_empty() && is_unsupported_parameter(head, op, name) {
+                return Ok(Some(Self::Parameter(name.to_owned())));
+            }
+        }
+        check_acl(headers, op)
+    }
+
+    /// Features that a header asks for by its mere presence.
+    fn from_header(name: &str) -> Option<Self> {
+        if ChecksumAlgorithm::from_header(name).is_some() {
+            return None;
+        }
+        let name = name.strip_prefix("x-amz-")?;
+        match name {
+            _ if name.starts_with("object-lock-") => Some(Self::ObjectLock),
+            _ if name.starts_with("grant-") => Some(Self::Acl),
+            "website-redirect-location" => Some(Self::WebsiteRedirect),
+            "write-offset-bytes" => Some(Self::Append),
+            "if-match-initiated-time" | "if-match-last-modified-time" | "if-match-size" => {
+                Some(Self::DeleteCondition)
+            }
+            "checksum-algorithm" | "checksum-mode" | "checksum-type" => None,
+            _ if name.starts_with("checksum-") => Some(Self::Checksum),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether ignoring a header would make `op` do something other than what was requested.
+fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &str) -> bool {
+    let is_upload = matches!(op, Op::PutObject(_) | Op::UploadPart(_));
+    match name {
+        // Objects are never archived, so omitting their restore status is correct.
+        "x-amz-optional-object-attributes" => value != "RestoreStatus",
+        _ if head.method.is_safe() => false,
+        "if-match" | "if-none-match" => !accepts_etag_conditions(op),
+        "if-modified-since" | "if-unmodified-since" | "x-amz-object-if-match" => true,
+        // A fragment must not replace the whole object (RFC 9110, 14.5).
+        "content-range" => matches!(op, Op::PutObject(_)) && !covers_body(head.headers, value),
+        "x-amz-copy-source-range" => is_upload || matches!(op, Op::CopyObject(_)),
+        "x-amz-bucket-namespace" => value != "global",
+        // Tools that rewrite metadata send the other values back as they received them.
+        "x-amz-replication-status" => value.eq_ignore_ascii_case("REPLICA"),
+        "x-minio-extract" | "x-minio-force-create" | "x-minio-force-delete" => {
+            !value.eq_ignore_ascii_case("false")
+        }
+        _ if name.starts_with("x-amz-copy-source-if-") => is_upload,
+        _ => name.starts_with("x-minio-") || name.starts_with("x-amz-rename-source"),
+    }
+}
+
+/// Returns whether a write may carry `If-Match` and `If-None-Match`. Uploading a part changes no
+/// object, and some clients repeat the conditions on every request of a multipart upload.
+fn accepts_etag_conditions(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::PutObject(_)
+            | Op::CopyObject(_)
+            | Op::DeleteObject(_)
+            | Op::CreateMultipartUpload(_)
+            | Op::UploadPart(_)
+            | Op::UploadPartCopy(_)
+            | Op::CompleteMultipartUpload(_)
+    )
+}
+
+/// Returns whether a `Content-Range` states that the body is the whole object.
+fn covers_body(headers: &HeaderMap, range: &str) -> bool {
+    let size = ["x-amz-decoded-content-length", "content-length"]
+        .into_iter()
+        .find_map(|name| length_header(headers, name).ok().flatten());
+    size.is_some_and(|size| range == format!("bytes 0-{}/{size}", size.saturating_sub(1)))
+}
+
+/// Returns whether ignoring a parameter would make `op` do something other than what was requested.
+fn is_unsupported_parameter(head: &RequestHead<'_>, op: &Op, name: &str) -> bool {
+    match name {
+        "max-directory-buckets" => matches!(op, Op::ListBuckets(_)),
+        "marker" => matches!(op, Op::ListObjectsV2(_) | Op::ListObjectVersions(_)),
+        "start-after" | "continuation-token" => {
+            matches!(op, Op::ListObjects(_) | Op::ListObjectVersions(_))
+        }
+        "metadata" => matches!(op, Op::ListMultipartUploads(op) if op.scope.with_metadata),
+        _ if head.method.is_safe() => false,
+        "versionId" => op.version().is_none(),
+        "partNumber" => !matches!(op, Op::UploadPart(_) | Op::UploadPartCopy(_)),
+        "uploadId" => op.key().is_none(),
+        _ => is_misplaced_header(head, &name.to_ascii_lowercase()),
+    }
+}
+
+/// Returns whether a query parameter stands for a header and does not act as that header.
+fn is_misplaced_header(head: &RequestHead<'_>, name: &str) -> bool {
+    let is_dropped = match name {
+        "x-amz-content-sha256" | "x-amz-user-agent" => false,
+        _ if SIGNER_PARAMETERS.contains(&name) => false,
+        _ if name.starts_with("x-amz-") => !is_presigned(head.query),
+        _ => name.starts_with("x-minio-") || matches!(name, "if-match" | "if-none-match"),
+    };
+    is_dropped && !head.headers.contains_key(name)
+}
+
+/// Returns whether a write carries the identity of a version from another server.
+fn is_replicated_write(head: &RequestHead<'_>, op: &Op) -> bool {
+    let creates_version = matches!(
+        op,
+        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
+    );
+    let has_source_header = || {
+        let mut names = head.headers.keys();
+        names.any(|name| name.as_str().starts_with("x-minio-source-"))
+    };
+    (creates_version && head.query.non_empty("versionId").is_some())
+        || (!head.method.is_safe() && has_source_header())
+}
+
+/// Whether the query has a name without a value, as those are that select sub-resources, and the request would replace or
+/// delete the whole if that were ignored.
+fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
+    let affects_resource = matches!(
+        op,
+        Op::PutObject(_)
+            | Op::CopyObject(_)
+            | Op::DeleteObject(_)
+            | Op::CreateBucket(_)
+            | Op::DeleteBucket(_)
+    );
+    // Neither headers in a query, nor the numbers with which browsers get past caches.
+    let looks_like_subresource = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_lowercase())
+            && !name.starts_with("x-")
+            && !name.starts_with("content-")
+    };
+    let mut pairs = head.query.pairs();
+    affects_resource && pairs.any(|(name, value)| value.is_empty() && looks_like_subresource(name))
+}
+
+/// Everything belongs to one owner, so the two canned ACLs that say so change nothing
+/// (S3 User Guide, "Controlling ownership of objects": bucket owner enforced).
+///
+/// An object or a bucket is made whatever canned ACL it comes with, and policies alone say who reads it: programs that were set up
+/// for MinIO send `public-read` with each one, and some with every request.
+fn check_acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
+    match non_empty_header(headers, "x-amz-acl")?.as_deref() {
+        None | Some("private" | "bucket-owner-full-control") => {}
+        Some(
+            "public-read" | "public-read-write" | "authenticated-read" | "aws-exec-read"
+            | "bucket-owner-read" | "log-delivery-write",
+        ) => {
+            let sets_ownership = headers.contains_key("x-amz-object-ownership");
+            if sets_ownership || matches!(op, Op::PutObjectAcl(_) | Op::PutBucketAcl(_)) {
+                return Ok(Some(Feature::Acl));
+            }
+        }
+        Some(other) => {
+            return Err(S3Error::invalid_argument(
+                "x-amz-acl",
+                other,
+                "Invalid Argument",
+            ));
+        }
+    }
+    match non_empty_header(headers, "x-amz-object-ownership")?.as_deref() {
+        None | Some("BucketOwnerEnforced") => Ok(None),
+        Some("BucketOwnerPreferred" | "ObjectWriter") => Ok(Some(Feature::Acl)),
+        Some(_) => Err(ErrorCode::InvalidArgument.into()),
+    }
+}

@@ -1,0 +1,222 @@
+//! A writer of documents into one string.
+
+use std::borrow::Cow;
+use std::fmt::{self, Write};
+
+use types::{Etag, Timestamp};
+
+use crate::op::Encoding;
+use crate::percent::encode_into;
+use crate::time::push_iso8601;
+
+/// The namespace of S3's documents.
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// Shortens client input that a response repeats to `len_max` bytes, followed by `...`.
+///
+/// Escaping multiplies the length by up to six, so an unbounded echo would let a request occupy
+/// much more memory than its own size.
+pub(super) fn truncate_echo(text: &str, len_max: usize) -> Cow<'_, str> {
+    match text.len() > len_max {
+        // Rounding up keeps the result longer than the limit, so it never equals a valid value.
+        true => format!("{}...", &text[..text.ceil_char_boundary(len_max)]).into(),
+        false => text.into(),
+    }
+}
+
+/// A document under construction. Elements are written in the order of the calls.
+pub struct Document {
+    out: String,
+    root: &'static str,
+}
+
+impl Document {
+    /// What every document begins with.
+    pub const DECLARATION: &'static str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+
+    /// A document in S3's namespace.
+    pub fn new(root: &'static str) -> Self {
+        Self::with_namespace(NAMESPACE, root)
+    }
+
+    /// A document in another namespace.
+    pub(crate) fn with_namespace(namespace: &'static str, root: &'static str) -> Self {
+        let mut document = Self::start(root);
+        document.out.push_str(" xmlns=\"");
+        document.out.push_str(namespace);
+        document.out.push_str("\">");
+        document
+    }
+
+    /// A document without a namespace, as errors are.
+    pub fn without_namespace(root: &'static str) -> Self {
+        let mut document = Self::start(root);
+        document.out.push('>');
+        document
+    }
+
+    fn start(root: &'static str) -> Self {
+        let mut out = String::with_capacity(256);
+        out.push_str(Self::DECLARATION);
+        out.push('<');
+        out.push_str(root);
+        Self { out, root }
+    }
+
+    /// Makes room for `bytes` more, so that a long list is not moved while it grows.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.out.reserve(bytes);
+    }
+
+    fn open(&mut self, name: &str) {
+        self.out.push('<');
+        self.out.push_str(name);
+        self.out.push('>');
+    }
+
+    fn close(&mut self, name: &str) {
+        self.out.push_str("</");
+        self.out.push_str(name);
+        self.out.push('>');
+    }
+
+    /// `<name>value</name>`, escaped.
+    pub fn text(&mut self, name: &str, value: &str) {
+        self.open(name);
+        escape_into(&mut self.out, value);
+        self.close(name);
+    }
+
+    /// Text of the open element itself, escaped.
+    pub(crate) fn body(&mut self, value: &str) {
+        escape_into(&mut self.out, value);
+    }
+
+    /// The element, if there is a value.
+    pub fn optional(&mut self, name: &str, value: Option<&str>) {
+        if let Some(value) = value {
+            self.text(name, value);
+        }
+    }
+
+    /// A key or a part of one, in the encoding that the client asked for.
+    pub(crate) fn key(&mut self, name: &str, value: &str, encoding: Encoding) {
+        self.open(name);
+        match encoding {
+            Encoding::Plain => escape_into(&mut self.out, value),
+            Encoding::Url => encode_into(&mut self.out, value),
+        }
+        self.close(name);
+    }
+
+    /// `EncodingType`, if the client asked for one.
+    pub(crate) fn encoding(&mut self, encoding: Encoding) {
+        if encoding == Encoding::Url {
+            self.text("EncodingType", "url");
+        }
+    }
+
+    /// A number, a flag, an id: what shows itself without markup.
+    pub fn unescaped(&mut self, name: &str, value: impl fmt::Display) {
+        self.open(name);
+        write!(self.out, "{value}").expect("a string takes all text");
+        self.close(name);
+    }
+
+    pub(crate) fn time(&mut self, name: &str, offset: Timestamp) {
+        self.open(name);
+        push_iso8601(&mut self.out, offset);
+        self.close(name);
+    }
+
+    /// `<ETag>"tag"</ETag>`; the quotes are escaped, as AWS does.
+    pub(crate) fn etag(&mut self, etag: Etag) {
+        self.open("ETag");
+        self.out.push_str("&quot;");
+        // Not by Display: a page of a list holds a thousand of them.
+        for digit in etag.digest().iter().flat_map(|byte| [byte >> 4, byte & 15]) {
+            self.out
+                .push(char::from_digit(u32::from(digit), 16).unwrap_or('0'));
+        }
+        if let Etag::Multipart(_, parts) = etag {
+            write!(self.out, "-{parts}").expect("a string takes all text");
+        }
+        self.out.push_str("&quot;");
+        self.close("ETag");
+    }
+
+    /// Writes between two tags what `write` writes.
+    pub fn element(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
+        self.open(name);
+        write(self);
+        self.close(name);
+    }
+
+    /// The same with attributes, as they are: nothing of a client may be in them.
+    pub(crate) fn element_with_attributes(
+        &mut self,
+        name: &str,
+        attributes: &'static str,
+        write: impl FnOnce(&mut Self),
+    ) {
+        self.out.push('<');
+        self.out.push_str(name);
+        self.out.push(' ');
+        self.out.push_str(attributes);
+        self.out.push('>');
+        write(self);
+        self.close(name);
+    }
+
+    /// The document, closed.
+    pub fn finish(mut self) -> String {
+        let root = self.root;
+        self.close(root);
+        self.out
+    }
+}
+
+/// Escapes markup and what XML 1.0 cannot hold as it is. Control characters become references,
+/// as AWS writes them; strict parsers refuse those, and clients ask for `encoding-type=url`.
+fn escape_into(out: &mut String, text: &str) {
+    // Most text is plain, and bytes are faster to look at than characters. 0xef begins the two
+    // non-characters, among others.
+    let may_need_escape = |b: u8| b < b' ' || matches!(b, b'&' | b'<' | b'>' | b'"' | 0x7f | 0xef);
+    if !text.bytes().any(may_need_escape) {
+        out.push_str(text);
+        return;
+    }
+    let mut flushed = 0;
+    for (offset, symbol) in text.char_indices() {
+        let reference = match symbol {
+            '&' => "&amp;",
+            '<' => "&lt;",
+            '>' => "&gt;",
+            '"' => "&quot;",
+            '\n' | '\t' => continue,
+            c if c < ' ' || matches!(c, '\u{7f}' | '\u{fffe}' | '\u{ffff}') => "",
+            _ => continue,
+        };
+        out.push_str(text.get(flushed..offset).unwrap_or_default());
+        if reference.is_empty() {
+            write!(out, "&#x{:x};", u32::from(symbol)).expect("a string takes all text");
+        } else {
+            out.push_str(reference);
+        }
+        flushed = offset + symbol.len_utf8();
+    }
+    out.push_str(text.get(flushed..).unwrap_or_default());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_cannot_break_out_of_its_element() {
+        let mut document = Document::without_namespace("A");
+        document.text("Key", "</Key>&\"ü\r\u{1}");
+        let expected = "<A><Key>&lt;/Key&gt;&amp;&quot;ü&#xd;&#x1;</Key></A>";
+        assert!(document.finish().ends_with(expected));
+    }
+}

@@ -1,0 +1,68 @@
+//! Whether clients want anything of this node's store. Probes and scrapers do not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// How long a request counts after its end: long enough for the other nodes to be told.
+const IDLE_DELAY: Duration = Duration::from_millis(1500);
+
+/// The S3 requests of this node.
+#[derive(Debug, Default)]
+pub(crate) struct ClientLoad(Mutex<Requests>);
+
+#[derive(Debug, Default)]
+struct Requests {
+    in_flight: usize,
+    last_end: Option<Instant>,
+}
+
+/// A request is under way as long as this lives.
+pub(crate) struct ClientLoadGuard(Arc<ClientLoad>);
+
+impl ClientLoad {
+    pub(crate) fn track_request(self: &Arc<Self>) -> ClientLoadGuard {
+        self.0.lock().in_flight += 1;
+        ClientLoadGuard(Arc::clone(self))
+    }
+
+    /// Whether no request is under way, or was a moment ago.
+    pub(crate) fn is_idle(&self) -> bool {
+        let requests = self.0.lock();
+        requests.in_flight == 0
+            && requests
+                .last_end
+                .is_none_or(|end| end.elapsed() > IDLE_DELAY)
+    }
+}
+
+impl Drop for ClientLoadGuard {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let mut requests = self.0.0.lock();
+        requests.in_flight -= 1;
+        requests.last_end = Some(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stays_busy_until_idle_delay_after_last_request() {
+        let load = Arc::new(ClientLoad::default());
+        assert!(load.is_idle());
+        let request = load.track_request();
+        sleep(2 * IDLE_DELAY).await;
+        assert!(!load.is_idle(), "however long it takes");
+        drop(request);
+        assert!(!load.is_idle());
+        sleep(2 * IDLE_DELAY).await;
+        assert!(load.is_idle());
+    }
+}

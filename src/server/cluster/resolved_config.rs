@@ -1,0 +1,69 @@
+//! This node among the others, by the numbers that all were given.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::NodeId;
+
+use crate::config::{Config, Endpoint, Pool};
+use crate::layout::Layout;
+
+/// This node, and what it was started with.
+pub(crate) struct ResolvedConfig {
+    pub(crate) node_id: NodeId,
+    /// Where all nodes are.
+    pub(crate) nodes: BTreeMap<NodeId, String>,
+    /// The drives by their numbers.
+    pub(crate) config: Config,
+    /// The numbers as they were when it started.
+    pub(crate) layout: Layout,
+}
+
+impl ResolvedConfig {
+    /// That of the node which is number `here` among those that are named.
+    pub(crate) fn new(original: &Config, configured_id: NodeId, layout: Layout) -> Self {
+        let config = layout.renumber(original);
+        let address = original.nodes.get(&configured_id);
+        let mut nodes = config.nodes.iter();
+        let node_id = nodes.find(|(_, node)| Some(*node) == address);
+        Self {
+            node_id: node_id.map_or(configured_id, |(node_id, _)| *node_id),
+            nodes: addresses(&config),
+            config,
+            layout,
+        }
+    }
+
+    /// The nodes of the first pool.
+    pub(crate) fn bootstrap_voters(&self) -> BTreeSet<NodeId> {
+        let first = self.config.pools.iter().take(1);
+        let drives = first.flat_map(|pool| pool.sets.iter().flatten());
+        drives.map(|drive| drive.node).collect()
+    }
+
+    /// The pools in which each node has drives.
+    pub(crate) fn pools_of(&self, node: NodeId) -> BTreeSet<u16> {
+        let has_drives = |pool: &&Pool| pool.sets.iter().flatten().any(|drive| drive.node == node);
+        let pools = self.config.pools.iter().filter(has_drives);
+        pools.map(|pool| pool.number).collect()
+    }
+
+    /// The drives of all nodes in one line for each pool, as every node must have them.
+    pub(crate) fn drives(&self) -> Vec<String> {
+        let name = |drive: &Endpoint| {
+            let node = self.config.nodes.get(&drive.node);
+            let node = node.map(|node| format!("{}://{node}", node.scheme));
+            format!("{}{}", node.unwrap_or_default(), drive.path.display())
+        };
+        let set = |set: &Vec<Endpoint>| set.iter().map(name).collect::<Vec<_>>().join(" ");
+        let pools = self.config.pools.iter();
+        let pools = pools.map(|pool| pool.sets.iter().map(set).collect::<Vec<_>>().join(" | "));
+        pools.collect()
+    }
+}
+
+fn addresses(config: &Config) -> BTreeMap<NodeId, String> {
+    let nodes = config.nodes.iter();
+    nodes
+        .map(|(node, address)| (*node, address.to_string()))
+        .collect()
+}

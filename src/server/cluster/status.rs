@@ -1,0 +1,112 @@
+//! What this node says of itself to the others.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use drive::{Drive, Stats, Status};
+use membership::NodeDriveStatus;
+use types::Geometry;
+
+use crate::drive_handle::DriveHandle;
+use crate::health::SetHealth;
+use crate::local_node::is_online;
+
+/// Drives that vote say so by one of these words.
+const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
+/// Characters of a reason that are told: gossip carries little.
+const REASON_LEN_MAX: usize = 160;
+
+/// Whether a drive votes, as its node says.
+pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
+    QUORUM_STATES.contains(&drive.state.as_str())
+}
+
+/// Returns the health of a set as the nodes that own its drives report it, whether or not this
+/// node can reach them. Ignores free space, and counts no drive as local.
+pub(crate) fn reported_health(
+    id: (u16, u16),
+    geometry: Geometry,
+    drives: &[NodeDriveStatus],
+) -> SetHealth {
+    let members = || drives.iter().filter(|drive| (drive.pool, drive.set) == id);
+    let count = |state: &str| members().filter(|drive| drive.state == state).count();
+    let healing = count("joining");
+    SetHealth {
+        id,
+        geometry,
+        online: members()
+            .filter(|drive| counts_toward_quorum(drive))
+            .count()
+            + healing,
+        local: 0,
+        healing,
+        local_healing: 0,
+        read_only: count("read-only"),
+        local_read_only: 0,
+        full: 0,
+        local_full: 0,
+    }
+}
+
+/// This node's clock, in milliseconds since 1970.
+pub(crate) fn clock_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// How a drive of this node fares.
+pub(crate) fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
+    let (identity, status) = (handle.identity(), handle.status());
+    let reason = match &status {
+        Status::Offline(reason) => reason.chars().take(REASON_LEN_MAX).collect(),
+        _ => String::new(),
+    };
+    let state = match status {
+        Status::Online => "online",
+        Status::Rebuilding => "joining",
+        Status::ReadOnly => "read-only",
+        Status::Full => "full",
+        Status::Offline(_) => "offline",
+    };
+    let stats = handle.local().filter(|_| is_online(handle));
+    let stats = stats.map_or_else(Stats::default, |drive| drive.stats());
+    NodeDriveStatus {
+        pool: identity.pool,
+        set: identity.set,
+        index: identity.drive_index,
+        drive: identity.drive.to_string(),
+        state: state.to_owned(),
+        offline_reason: reason,
+        total: stats.disk_total,
+        free: stats.disk_free,
+        used: stats.entries > 0,
+        entries: stats.entries,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reported_drive_states_decide_read_and_write_quorum() {
+        let quorums = |pool: u16, states: &[&str]| {
+            let drive = |state: &&str| NodeDriveStatus {
+                state: (*state).to_owned(),
+                ..NodeDriveStatus::default()
+            };
+            let drives: Vec<NodeDriveStatus> = states.iter().map(drive).collect();
+            let set = reported_health((pool, 0), Geometry::new(2, 2).unwrap(), &drives);
+            (set.is_readable(), set.is_writable())
+        };
+        assert_eq!(quorums(0, &["online", "full", "joining"]), (true, true));
+        assert_eq!(
+            quorums(0, &["online", "online", "read-only"]),
+            (true, false)
+        );
+        assert_eq!(
+            quorums(0, &["online", "joining", "offline"]),
+            (false, false)
+        );
+        assert_eq!(quorums(1, &["online"; 4]), (false, false));
+    }
+}

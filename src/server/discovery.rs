@@ -1,0 +1,623 @@
+//! From directories to drives: what is at each path, what may be formatted, what is offline.
+
+mod bootstrap_files;
+mod capacity;
+mod deployment_record;
+mod error;
+mod expansion;
+mod inspect;
+mod legacy_format;
+mod pools;
+mod required_keys;
+mod rollback;
+mod secret;
+mod sets;
+mod shares;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::ClusterSecret;
+use drive::{
+    Drive, DriveFormat, Identity, Limits, LocalDrive, Options, PathState, RebuildState, Status,
+};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use types::{DeploymentId, DriveId, NodeId};
+
+use crate::config::{Config, Endpoint, KmsConfig, Pool};
+use crate::discovery::deployment_record::DeploymentRecord;
+use crate::discovery::inspect::{
+    DriveDir, assign_positions, check_any_usable, check_file_systems, check_read_quorum,
+    check_set_sizes, check_unambiguous, count_deployments, formatted, has_mounts, inspect_dirs,
+    is_blank, most_common_deployment, reject_unusable, reset_interrupted_formats, run_parallel,
+    write_mount_markers,
+};
+use crate::discovery::required_keys::RequiredKeys;
+use crate::discovery::sets::{configured_sets, restore_pool_numbers};
+use crate::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
+use crate::fs_check::FsPolicy;
+use crate::host::{descriptors_max, memory_max};
+use crate::offline_drive::OfflineDrive;
+
+pub(crate) use bootstrap_files::{
+    flush_bootstrap_files, maintain_bootstrap_files, reinstate_key_versions,
+};
+pub use error::DiscoveryError;
+pub(crate) use expansion::check_strength;
+pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
+pub(crate) use pools::{has_fewer_pools, persist_pools};
+pub use required_keys::MissingKey;
+pub(crate) use rollback::{
+    accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back,
+};
+pub use secret::SecretError;
+pub(crate) use secret::{SecretLocation, find_local_secret};
+pub(crate) use sets::{SetLayout, find_position};
+pub(crate) use shares::update_shares;
+
+/// How long a drive may take to read the tail of its log.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The seats of a deployment, and the drives that sit on this node's.
+pub(crate) struct Topology {
+    /// The deployment.
+    pub(crate) deployment: DeploymentId,
+    /// Its secret.
+    pub(crate) secret: ClusterSecret,
+    /// Where this node keeps that.
+    pub(crate) secret_location: SecretLocation,
+    /// The master keys that objects need.
+    pub(crate) required_keys: Mutex<RequiredKeys>,
+    /// This node.
+    pub(crate) node_id: NodeId,
+    /// The sets of all pools, pool by pool, with the seats of all nodes.
+    pub(crate) sets: Vec<SetLayout<Arc<DriveHandle>>>,
+    /// Whether all drives of this node are new: no ledger may be expected on them.
+    pub(crate) fresh: bool,
+    /// The drives of this node that were made for pools which are new to it.
+    pub(crate) added: BTreeSet<DriveId>,
+    /// What a directory must be to be used.
+    pub(crate) dir_policy: DirPolicy,
+    /// How drives are opened.
+    pub(crate) options: Options,
+}
+
+/// What a directory must be to be used.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DirPolicy {
+    /// Whether drives are mounts: then an empty directory that is none lacks its mount.
+    pub(crate) requires_mount: bool,
+    /// Which file systems will do.
+    pub(crate) fs_policy: FsPolicy,
+}
+
+impl Topology {
+    /// All seats, set by set.
+    pub(crate) fn handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
+        self.sets.iter().flat_map(|set| &set.drives)
+    }
+
+    /// The seat at a place of a set.
+    pub(crate) fn handle(&self, set: usize, index: usize) -> Option<&Arc<DriveHandle>> {
+        self.sets.get(set)?.drives.get(index)
+    }
+
+    /// The seats of this node.
+    pub(crate) fn local_handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
+        self.handles()
+            .filter(|handle| handle.node() == self.node_id)
+    }
+
+    /// Returns the numbers of all listed pools.
+    pub(crate) fn pools(&self) -> BTreeSet<u16> {
+        self.sets.iter().map(|set| set.id.0).collect()
+    }
+
+    /// The nodes that have seats.
+    pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
+        self.handles().map(|handle| handle.node()).collect()
+    }
+
+    /// Whether no other node has a seat.
+    pub(crate) fn is_single_node(&self) -> bool {
+        self.handles().all(|handle| handle.node() == self.node_id)
+    }
+
+    /// The seats of this node, as other rooms know them: they keep what is this node's alone.
+    pub(crate) fn drives(&self) -> Vec<Arc<dyn Drive>> {
+        let drive = |handle: &Arc<DriveHandle>| Arc::clone(handle) as Arc<dyn Drive>;
+        self.local_handles().map(drive).collect()
+    }
+
+    /// The drives that are on this node and open. Not to be kept: what is kept is not closed.
+    pub(crate) fn open_drives(&self) -> Vec<Arc<LocalDrive>> {
+        self.local_handles()
+            .filter_map(|handle| handle.local())
+            .collect()
+    }
+
+    /// Has this node's standalone drives check and repair their files in the background.
+    pub(crate) fn request_verification(&self) {
+        for drive in self.open_drives() {
+            drive.request_verification();
+        }
+    }
+
+    /// Closes them side by side, so that the next start has nothing to replay. They stay locked until they are dropped.
+    pub(crate) async fn close(&self) {
+        let mut closing = JoinSet::new();
+        for drive in self.open_drives() {
+            closing.spawn_blocking(move || drive.close());
+        }
+        while closing.join_next().await.is_some() {}
+    }
+}
+
+/// The drives of a node that is alone: looks, formats and opens in one go.
+pub(crate) fn open_single_node(config: &Config) -> Result<Topology, DiscoveryError> {
+    open_with_limits(config, None)
+}
+
+/// As [`form`], with drives that keep to these limits, if any, and not to their share of the process's.
+pub(crate) fn open_with_limits(
+    config: &Config,
+    limits: Option<Limits>,
+) -> Result<Topology, DiscoveryError> {
+    if config.nodes.len() > 1 {
+        return Err(DiscoveryError::NotBootstrapped);
+    }
+    let no_remote =
+        |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
+    let mut discovery = discover(config, NodeId::new(1))?;
+    discovery.limits = limits.unwrap_or(discovery.limits);
+    discovery.format_and_open(None, no_remote)
+}
+
+/// What was found at the directories of this node.
+pub(crate) struct DriveDiscovery {
+    pools: Vec<Pool>,
+    allow_weaker_pool: bool,
+    sets: Vec<SetLayout<Endpoint>>,
+    node_id: NodeId,
+    /// Whether other nodes have drives, too.
+    has_peers: bool,
+    fs_policy: FsPolicy,
+    /// Where this node keeps the cluster secret.
+    pub(crate) secret_location: SecretLocation,
+    /// The master keys that it was given, unless it is not to serve.
+    pub(crate) keys: Option<KmsConfig>,
+    /// Pools that had not begun when this node last heard: a blank directory there is no lost drive.
+    pub(crate) pending_pools: BTreeSet<u16>,
+    /// Whether the peers report a deployment that is already in service.
+    pub(crate) joins_existing: bool,
+    record: DeploymentRecord,
+    dirs: Vec<DriveDir>,
+    limits: Limits,
+}
+
+/// Looks at every path of node `me`; nothing is written. Blocks, but not for a drive that hangs.
+pub(crate) fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
+    let mut sets = configured_sets(&config.pools);
+    let mut dirs = inspect_dirs(&sets, node_id);
+    let has_peers = config.nodes.len() > 1;
+    if !has_peers {
+        reset_interrupted_formats(&mut dirs);
+        restore_pool_numbers(&mut sets, &mut dirs);
+    }
+    check_file_systems(&dirs, config.fs_policy)?;
+    let record = DeploymentRecord::load(config.state_dir.as_deref());
+    if most_common_deployment(&dirs).is_none() {
+        reject_unusable(&mut dirs, has_peers)?;
+        if !has_peers {
+            record.check_deployment(None)?;
+        }
+        let blanks = dirs.iter().filter(|dir| is_blank(dir));
+        record.check_blank_node(&blanks.map(|dir| dir.path.clone()).collect::<Vec<_>>())?;
+    } else if record.deployment().is_none() {
+        check_unambiguous(&dirs)?;
+    }
+    capacity::check_capacity(&dirs)?;
+    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max());
+    Ok(DriveDiscovery {
+        pools: config.pools.clone(),
+        allow_weaker_pool: config.allow_weaker_pool,
+        sets,
+        node_id,
+        has_peers,
+        fs_policy: config.fs_policy,
+        secret_location: SecretLocation::from_config(config),
+        keys: Some(config.keys.clone()),
+        pending_pools: BTreeSet::new(),
+        joins_existing: false,
+        record,
+        dirs,
+        limits,
+    })
+}
+
+impl DriveDiscovery {
+    /// The deployment that the drives belong to, or most of them; none if all directories are blank.
+    pub(crate) fn deployment(&self) -> Option<DeploymentId> {
+        let has_drives = |id: &DeploymentId| count_deployments(&self.dirs).contains_key(id);
+        let recorded = self.recorded_deployment().filter(has_drives);
+        recorded.or_else(|| most_common_deployment(&self.dirs))
+    }
+
+    /// Returns the deployment that the state directory names.
+    pub(crate) fn recorded_deployment(&self) -> Option<DeploymentId> {
+        self.record.deployment()
+    }
+
+    /// Fails if the state directory names another deployment.
+    pub(crate) fn check_recorded(&self, deployment: DeploymentId) -> Result<(), DiscoveryError> {
+        self.record.check_deployment(Some(deployment))
+    }
+
+    /// The secret of that deployment, as this node keeps it. Blocks like [`look`].
+    pub(crate) fn secret(&self) -> Result<ClusterSecret, SecretError> {
+        self.secret_location.find(&self.deployment_drives())
+    }
+
+    /// The drives of that deployment.
+    pub(crate) fn deployment_drives(&self) -> Vec<(&Path, &DriveFormat)> {
+        let deployment = self.deployment();
+        let drives = self.dirs.iter();
+        let drives = drives.filter_map(|dir| Some((&*dir.path, formatted(&dir.found)?)));
+        let drives = drives.filter(|(_, drive)| Some(drive.identity.deployment) == deployment);
+        drives.collect()
+    }
+
+    /// How many directories this node has.
+    pub(crate) fn dir_count(&self) -> usize {
+        self.dirs.len()
+    }
+
+    /// The directories that are not formatted yet, and may be.
+    pub(crate) fn blank_dirs(&self) -> Vec<PathBuf> {
+        let blanks = self.dirs.iter().filter(|dir| is_blank(dir));
+        blanks.map(|dir| dir.path.clone()).collect()
+    }
+
+    /// Formats what may be formatted, and opens what can be opened. Blocks like [`look`].
+    ///
+    /// Blank directories become drives of the deployment `founding`, on which and on whose secret all nodes agreed; a
+    /// node alone needs none. `remote` gives what answers for a drive of another node; the identity
+    /// is that of its seat, as its drive is not known yet.
+    pub(crate) fn format_and_open(
+        mut self,
+        decision: Option<(DeploymentId, ClusterSecret)>,
+        remote: impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
+    ) -> Result<Topology, DiscoveryError> {
+        self.check_pending_pools()?;
+        let known = self.deployment();
+        let (agreed, secret) = decision.unzip();
+        let deployment = match agreed.or(known) {
+            Some(deployment) => deployment,
+            None if self.has_peers => return Err(DiscoveryError::NotBootstrapped),
+            None => drive::new_deployment_id(random()?),
+        };
+        self.check_recorded(deployment)?;
+        if known.is_some() {
+            check_set_sizes(&self.dirs, deployment, &self.sets)?;
+            assign_positions(&mut self.dirs, deployment, &self.sets, self.node_id);
+        }
+        let mut pools: BTreeSet<u16> = self.sets.iter().map(|set| set.id.0).collect();
+        let blank = match known {
+            Some(_) => self.blank_pools(&pools),
+            None => BTreeSet::new(),
+        };
+        pools.retain(|pool| !blank.contains(pool));
+        if known.is_some() {
+            self.defer_replacements(&pools);
+            self.check_can_serve(&pools)?;
+        }
+        let secret = match secret {
+            Some(agreed) => agreed,
+            None if known.is_some() => self.secret()?,
+            None => (self.secret_location.load_external()?)
+                .unwrap_or(ClusterSecret::from_bytes(random()?)),
+        };
+        let mut required_keys = RequiredKeys::load(&self.deployment_drives(), &secret);
+        if let Some(keys) = &self.keys {
+            required_keys = required_keys.check_configured(keys)?;
+        }
+        self.secret_location.persist(&secret)?;
+        let mut topology = self.empty_topology(deployment, secret, required_keys, &remote);
+        self.format(&topology, &pools)?;
+        topology.dir_policy.requires_mount = has_mounts(&self.dirs);
+        self.open_into(&mut topology, &pools)?;
+        if topology.fresh && !self.has_peers {
+            check_read_quorum(&self.dirs, &self.sets, &pools)?;
+        }
+        reopen_rolled_back(&topology);
+        if known.is_some() && pools.len() + blank.len() > 1 {
+            self.add_pools(&mut topology)?;
+        }
+        write_mount_markers(&self.dirs);
+        let open = topology
+            .local_handles()
+            .filter(|handle| handle.local().is_some());
+        self.record
+            .save(deployment, open.map(|handle| handle.path()));
+        // From now on an empty drive is a replacement.
+        topology.options.initial_state = RebuildState::Rebuilding;
+        topology.warn_if_secret_on_drives();
+        Ok(topology)
+    }
+
+    /// The seats, with no drive of this node on them yet.
+    fn empty_topology(
+        &self,
+        deployment: DeploymentId,
+        secret: ClusterSecret,
+        required_keys: RequiredKeys,
+        remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
+    ) -> Topology {
+        let fresh = self.deployment().is_none();
+        let options = Options {
+            limits: self.limits.clone(),
+            // Only a node alone knows that a deployment is new: else the ledger says who votes.
+            initial_state: match fresh && !self.has_peers {
+                true => RebuildState::InSync,
+                false => RebuildState::Rebuilding,
+            },
+            failpoints: drive::Failpoints::from_env(),
+            ..Options::new(secret.drive_secret())
+        };
+        let sets = self.sets.iter();
+        let sets = sets.map(|set| empty_set(deployment, self.node_id, set, remote));
+        Topology {
+            deployment,
+            secret,
+            secret_location: self.secret_location.clone(),
+            required_keys: Mutex::new(required_keys),
+            node_id: self.node_id,
+            sets: sets.collect(),
+            fresh,
+            added: BTreeSet::new(),
+            dir_policy: DirPolicy {
+                requires_mount: false,
+                fs_policy: self.fs_policy,
+            },
+            options,
+        }
+    }
+
+    /// The pools of which nothing is on this node: they were added, or all of it was lost.
+    fn blank_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
+        let is_blank = |pool: &&u16| {
+            let mut dirs = self.dirs.iter().filter(|dir| dir.pool == **pool).peekable();
+            dirs.peek().is_some() && dirs.all(is_blank)
+        };
+        pools.iter().filter(is_blank).copied().collect()
+    }
+
+    /// Checks that this node can serve: with any drive in a cluster, or else with one readable
+    /// pool. The error describes one of `pools`.
+    fn check_can_serve(&self, pools: &BTreeSet<u16>) -> Result<(), DiscoveryError> {
+        if self.has_peers {
+            check_any_usable(&self.dirs)
+        } else if self.has_readable_pool() {
+            Ok(())
+        } else {
+            check_read_quorum(&self.dirs, &self.sets, pools)
+        }
+    }
+
+    /// Whether an empty drive can be rebuilt is for other nodes' drives to say, which are not asked
+    /// yet: it is formatted later, unless this node cannot start without it.
+    fn defer_replacements(&mut self, pools: &BTreeSet<u16>) {
+        let dirs = |pool: u16| self.dirs.iter().filter(move |dir| dir.pool == pool);
+        let usable = |dir: &&DriveDir| dir.rejection.is_none() && formatted(&dir.found).is_some();
+        let is_intact = |pool: &u16| 2 * dirs(*pool).filter(usable).count() > dirs(*pool).count();
+        let has_intact_pool = (pools - &self.pending_pools).iter().any(is_intact);
+        // Formatting would hide that a pool is lost, and take the place of its missing mounts.
+        self.defer_formatting(&self.unreadable_pools(pools));
+        if self.has_peers && has_intact_pool {
+            self.defer_formatting(&(pools - &self.pending_pools));
+        }
+    }
+
+    /// Has empty directories be left alone.
+    pub(crate) fn disable_formatting(&mut self) {
+        let pools = self.sets.iter().map(|set| set.id.0).collect();
+        self.defer_formatting(&pools);
+    }
+
+    fn defer_formatting(&mut self, pools: &BTreeSet<u16>) {
+        let dirs = self.dirs.iter_mut();
+        let blank = dirs.filter(|dir| pools.contains(&dir.pool) && is_blank(dir));
+        blank.for_each(|dir| dir.reject(EMPTY_DIR));
+    }
+
+    fn log_formatting(&self, topology: &Topology, pools: &BTreeSet<u16>) {
+        let dirs = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
+        let selected = dirs.filter(|dir| dir.rejection.is_none() && is_blank(dir));
+        let paths: Vec<&PathBuf> = selected.map(|dir| &dir.path).collect();
+        let purpose = match topology.fresh && !self.joins_existing {
+            true => "a new deployment",
+            false => "an existing deployment",
+        };
+        let (count, deployment) = (paths.len(), topology.deployment);
+        if count > 0 {
+            let drives = if count == 1 { "drive" } else { "drives" };
+            tracing::warn!(%deployment, ?paths, "formatting {count} {drives} for {purpose}");
+        }
+    }
+
+    /// Formats the blank directories of some pools. One that cannot be is a drive offline. But a node that is alone
+    /// needs all of a new pool, and any new node most of its drives: fewer would not give the secret back.
+    fn format(&mut self, topology: &Topology, pools: &BTreeSet<u16>) -> Result<(), DiscoveryError> {
+        self.log_formatting(topology, pools);
+        let new = self.blank_pools(pools);
+        let mut usable = self.blank_dirs().len();
+        let total = self.dir_count();
+        let selected = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
+        // All before the first is made anew: those of two attempts belong to two deployments.
+        for dir in selected.filter(|dir| dir.partly_formatted) {
+            let path = dir.path.clone();
+            drive::unformat(&path).map_err(|source| drive::FormatError::Io { path, source })?;
+        }
+        let dirs = self.dirs.iter_mut();
+        let dirs = dirs.filter(|dir| dir.rejection.is_none() && pools.contains(&dir.pool));
+        for dir in dirs {
+            let set = self.sets.get(dir.set);
+            if let (Some(set), PathState::Empty { .. } | PathState::Missing) = (set, &dir.found) {
+                let drive = DriveId::from_bytes(random()?);
+                let identity = identity_at(topology.deployment, set.id, dir.index, drive);
+                let geometry = set.classes.standard;
+                let (secret, note) = (
+                    &topology.options.secret,
+                    topology.initial_share_file(dir.set, dir.index),
+                );
+                match drive::format(&dir.path, &identity, geometry, secret, note.as_deref()) {
+                    Ok(created) => dir.found = PathState::Formatted(created),
+                    Err(error) => {
+                        usable -= 1;
+                        let too_few = topology.fresh && 2 * usable <= total;
+                        if too_few || !self.has_peers && new.contains(&dir.pool) {
+                            return Err(error.into());
+                        }
+                        dir.reject(without_path(&error.to_string(), &dir.path));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens all drives of some pools side by side: each reads the tail of its log.
+    fn open_into(
+        &mut self,
+        topology: &mut Topology,
+        pools: &BTreeSet<u16>,
+    ) -> Result<(), DiscoveryError> {
+        let options = &topology.options;
+        let is_selected = |dir: &DriveDir| pools.contains(&dir.pool);
+        let work = |dir: &DriveDir| {
+            let (path, options) = (dir.path.clone(), options.clone());
+            let identity = formatted(&dir.found).map(|drive| drive.identity.clone());
+            let identity = identity.filter(|_| dir.rejection.is_none() && is_selected(dir));
+            move || identity.map(|identity| (open_drive(&path, &identity, &options), identity))
+        };
+        let opened = run_parallel(self.dirs.iter().map(work).collect(), OPEN_TIMEOUT);
+        for (dir, opened) in self.dirs.iter_mut().zip(opened) {
+            match opened {
+                Some(Some((Ok(drive), identity))) => attach_drive(topology, dir, drive, &identity),
+                Some(Some((Err(reason), _))) => dir.reject(reason),
+                Some(None) => {}
+                None => dir.reject("it does not answer"),
+            }
+        }
+        self.check_can_serve(pools)?;
+        for dir in self.dirs.iter().filter(|dir| is_selected(dir)) {
+            if formatted(&dir.found).is_some_and(|drive| drive.key_check.is_none()) {
+                tracing::warn!(
+                    path = %dir.path.display(),
+                    "a drive is not sealed: until it is replaced it tells names, and keeps any share of the cluster secret that it had"
+                );
+            }
+            let Some(reason) = &dir.rejection else {
+                continue;
+            };
+            tracing::error!(path = %dir.path.display(), reason, "a drive is offline");
+            let member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
+            let member = formatted(&dir.found).filter(member);
+            let member = member.and_then(|drive| find_position(&topology.sets, &drive.identity));
+            let local_handle = |(set, index): (usize, usize)| {
+                let handle = topology.handle(set, index);
+                handle.filter(|handle| handle.node() == topology.node_id)
+            };
+            let handle = member
+                .and_then(local_handle)
+                .or_else(|| local_handle((dir.set, dir.index)));
+            if let Some(handle) = handle.filter(|handle| handle.local().is_none()) {
+                handle.detach(reason);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits for drives on a thread that may block.
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T, DiscoveryError> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().build();
+    Ok(runtime
+        .map_err(|_| DiscoveryError::Interrupted)?
+        .block_on(work))
+}
+
+/// Puts a drive into its seat.
+fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, identity: &Identity) {
+    if drive.status() == Status::ReadOnly {
+        tracing::error!(path = %dir.path.display(), "a drive is read-only: it serves reads alone");
+    }
+    let pos = find_position(&topology.sets, identity);
+    let handle = pos.and_then(|(set, index)| topology.sets.get_mut(set)?.drives.get_mut(index));
+    if let Some(handle) = handle {
+        let endpoint = Endpoint {
+            node: topology.node_id,
+            path: dir.path.clone(),
+        };
+        *handle = Arc::new(DriveHandle::new_local(endpoint, drive));
+    }
+}
+
+/// A set of whose drives nothing is known yet.
+fn empty_set(
+    deployment: DeploymentId,
+    node_id: NodeId,
+    set: &SetLayout<Endpoint>,
+    remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
+) -> SetLayout<Arc<DriveHandle>> {
+    let handle = |(index, endpoint): (usize, &Endpoint)| {
+        let identity = identity_at(deployment, set.id, index, UNKNOWN_DRIVE_ID);
+        Arc::new(if endpoint.node == node_id {
+            DriveHandle::new_offline(endpoint.clone(), identity, "not found")
+        } else {
+            let drive = remote(endpoint.node, identity);
+            DriveHandle::new_remote(endpoint.clone(), drive)
+        })
+    };
+    SetLayout {
+        id: set.id,
+        pattern: set.pattern.clone(),
+        classes: set.classes,
+        drives: set.drives.iter().enumerate().map(handle).collect(),
+    }
+}
+
+/// Opens the drive at a path; says why it cannot be had.
+pub(crate) fn open_drive(
+    path: &Path,
+    identity: &Identity,
+    options: &Options,
+) -> Result<LocalDrive, String> {
+    LocalDrive::open(path, identity, options).map_err(|error| {
+        let reason = match error {
+            drive::Error::Offline(reason) => reason.to_string(),
+            other => other.to_string(),
+        };
+        without_path(&reason, path)
+    })
+}
+
+/// What is wrong with a drive, for whoever names its path anyway.
+fn without_path(reason: &str, path: &Path) -> String {
+    let path = format!("{}: ", path.display());
+    reason.strip_prefix(&path).unwrap_or(reason).to_owned()
+}
+
+/// Random bytes for an identity.
+pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], DiscoveryError> {
+    let mut bytes = [0; LEN];
+    getrandom::fill(&mut bytes).map_err(|_| DiscoveryError::Randomness)?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests;

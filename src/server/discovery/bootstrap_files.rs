@@ -1,0 +1,154 @@
+//! What a start must know before it opens drives is in notes on each of them, which follow what changes meanwhile.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, KeysChange};
+use drive::{BootstrapFile, Drive, DriveFormat};
+use kms::UsedMasterKeys;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{interval, timeout};
+
+use crate::discovery::inspect::run_parallel;
+use crate::discovery::required_keys::last_rewrap;
+use crate::discovery::shares::share_holders;
+use crate::discovery::{OPEN_TIMEOUT, SecretLocation, Topology};
+use crate::drive_handle::DriveHandle;
+
+/// How often a note is tried again that a drive did not take, and it is looked whether a drive is back.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a drive that hangs may hold up a stop.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Key versions per Raft entry when they are reinstated.
+const REINSTATE_BATCH_MAX: usize = 64;
+
+/// Sees to the notes whenever other ones are due, or other drives are there. Ends with the ledger.
+pub(crate) async fn maintain_bootstrap_files(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+    mut used: watch::Receiver<UsedMasterKeys>,
+) {
+    let (mut changes, mut retry) = (cluster_state.watch_applied(), interval(RETRY_INTERVAL));
+    let (mut last, mut is_done) = (None, true);
+    loop {
+        let (state, in_use) = (cluster_state.view(), used.borrow_and_update().clone());
+        let holders = share_holders(&topology, &state);
+        let identities: Vec<_> = holders.iter().map(|handle| handle.identity()).collect();
+        let open: Vec<_> = topology
+            .local_handles()
+            .map(|handle| handle.local().is_some())
+            .collect();
+        let rewrap = last_rewrap(&state.keys).map(|(generation, _)| generation);
+        let versions = state.keys.versions.change_token();
+        let current = Some((identities, open, rewrap, in_use.clone(), versions));
+        if current != last {
+            let task_topology = Arc::clone(&topology);
+            let done = spawn_blocking(move || {
+                let is_persisted = task_topology.persist_required_keys(&state.keys, &in_use);
+                let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
+                (!shares || task_topology.distribute_shares(&holders)) && is_persisted
+            });
+            (is_done, last) = (done.await.unwrap_or(false), current);
+            is_done &= reinstate_key_versions(&topology, &cluster_state).await;
+        }
+        let changed = tokio::select! {
+            changed = changes.changed() => changed,
+            changed = used.changed() => changed,
+            _ = retry.tick() => {
+                last = last.filter(|_| is_done);
+                Ok(())
+            }
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Adds the built-in key versions on this node's drives to the cluster state, if a restore or a
+/// recovery has dropped them. Returns whether the state has all of them now.
+pub(crate) async fn reinstate_key_versions(
+    topology: &Topology,
+    cluster_state: &ClusterState,
+) -> bool {
+    let persisted = topology.persisted_key_versions();
+    loop {
+        let missing =
+            persisted.missing_from(&cluster_state.view().keys.versions, REINSTATE_BATCH_MAX);
+        let count = missing.len();
+        if count == 0 {
+            return true;
+        }
+        let command = Command::Keys(KeysChange::Reinstate(missing));
+        if let Err(error) = cluster_state.propose(command).await {
+            tracing::error!(count, %error, "cannot reinstate built-in master key versions; will retry");
+            return false;
+        }
+        tracing::warn!(
+            count,
+            "reinstated built-in master key versions from this node's drives; run `sarsen ledger backup`"
+        );
+    }
+}
+
+/// Once more at the end: a re-wrap may just have freed a key, without which the next start is to be.
+pub(crate) async fn flush_bootstrap_files(
+    topology: &Arc<Topology>,
+    cluster_state: &ClusterState,
+    used: UsedMasterKeys,
+) {
+    let (topology, state) = (Arc::clone(topology), cluster_state.view());
+    let persisted = spawn_blocking(move || topology.persist_required_keys(&state.keys, &used));
+    // What goes wrong there is in the log.
+    let _ = timeout(FINAL_FLUSH_TIMEOUT, persisted).await;
+}
+
+/// What the drives say that are not open yet and do not hang.
+pub(super) fn map_drives<T: Send + 'static>(
+    drives: &[(&Path, &DriveFormat)],
+    op: impl Fn(&Path, &DriveFormat) -> T + Clone + Send + 'static,
+) -> Vec<T> {
+    let work = |(path, drive): &(&Path, &DriveFormat)| {
+        let (path, drive, op) = (path.to_path_buf(), DriveFormat::clone(drive), op.clone());
+        move || op(&path, &drive)
+    };
+    let results = run_parallel(drives.iter().map(work).collect(), OPEN_TIMEOUT);
+    results.into_iter().flatten().collect()
+}
+
+/// Makes a note these bytes, or gone if there are none. Whether the drive took that.
+pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
+    let written = match bytes.is_empty() {
+        true => file.remove(path),
+        false => file.write(path, bytes),
+    };
+    if let Err(error) = &written {
+        tracing::warn!(path = %path.display(), ?file, %error, "a drive does not take a note");
+    }
+    written.is_ok()
+}
+
+impl Topology {
+    /// Does some work at the path of each seat of this node. `None` where no drive is open, `false` where it hangs.
+    pub(super) fn on_open_drives<W>(
+        &self,
+        work_for: impl Fn(&Arc<DriveHandle>) -> W,
+    ) -> Vec<Option<bool>>
+    where
+        W: FnOnce(&Path) -> bool + Send + 'static,
+    {
+        let work = |handle: &Arc<DriveHandle>| {
+            let (path, work) = (
+                handle.local().map(|_| handle.path().to_owned()),
+                work_for(handle),
+            );
+            move || path.map(|path| work(&path))
+        };
+        let done = run_parallel(self.local_handles().map(work).collect(), OPEN_TIMEOUT);
+        done.into_iter()
+            .map(|done| done.unwrap_or(Some(false)))
+            .collect()
+    }
+}

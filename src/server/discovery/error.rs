@@ -1,0 +1,139 @@
+//! Why a start ends at its drives.
+
+use std::path::PathBuf;
+
+use types::DeploymentId;
+
+use crate::discovery::{MissingKey, SecretError};
+
+/// Why no drives can be had. One line for an operator; nothing was written.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    /// A path holds something that is no drive, and no drive of a deployment is there either.
+    #[error("{}: {found}", path.display())]
+    Unusable {
+        /// The path.
+        path: PathBuf,
+        /// What is there.
+        found: String,
+    },
+    /// Too few drives of a set can be read.
+    #[error(
+        "pool {pool}, set {set}: {usable} of {drives} drives can be used, and reading needs {needed} ({reason})"
+    )]
+    TooFewDrives {
+        /// The pool, from 0.
+        pool: u16,
+        /// The set, from 0.
+        set: u16,
+        /// Drives that can be used.
+        usable: usize,
+        /// Drives of the set.
+        drives: usize,
+        /// Drives needed.
+        needed: usize,
+        /// What is wrong with the first that cannot.
+        reason: String,
+    },
+    /// This node has nothing to serve with, whatever other nodes have.
+    #[error("none of this node's {drives} drives can be used ({reason})")]
+    NoDrive {
+        /// Drives of this node.
+        drives: usize,
+        /// What is wrong with the first.
+        reason: String,
+    },
+    /// The drives are those of sets of another size.
+    #[error("{}: its set was formatted with {formatted} drives, and {configured} are named: name all of them, and new drives as a pool of their own", path.display())]
+    SetSize {
+        /// The path of one of them.
+        path: PathBuf,
+        /// Drives of its set.
+        formatted: usize,
+        /// Drives of a set as named.
+        configured: usize,
+    },
+    /// A file system cannot hold the preallocated logs of the new drives on it.
+    #[error("{}: the file system is too small: it has {size_mib} MiB, and the drives on it need at least {needed_mib} MiB; use a larger volume", path.display())]
+    TooSmall {
+        /// One of the drives.
+        path: PathBuf,
+        /// The size of the file system.
+        size_mib: u64,
+        /// The minimum for all new drives on it.
+        needed_mib: u64,
+    },
+    /// A new pool tolerates fewer failures than an existing one.
+    #[error(
+        "refusing a weaker pool: {new}, but {existing}. Give it more drives or nodes, or pass --allow-weaker-pool"
+    )]
+    WeakerPool {
+        /// The new pool and its tolerance.
+        new: String,
+        /// The existing pool and its tolerance.
+        existing: String,
+    },
+    /// A path lies on a file system that cannot carry a drive.
+    #[error("{}: {reason}", path.display())]
+    FileSystem {
+        /// The path.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+    /// All drives of a single node are empty, although it has a deployment.
+    #[error("all drives are empty, but this node belongs to deployment {recorded}: mount its drives, or remove {} to create a new, empty deployment", record.display())]
+    DrivesMissing {
+        /// The record in the state directory.
+        record: PathBuf,
+        /// The deployment that it names.
+        recorded: DeploymentId,
+    },
+    /// The drives or the peers belong to another deployment than the state directory.
+    #[error("found deployment {found}, but {} names deployment {recorded}: check the mounts and SARSEN_STATE_DIR, or remove that file if it is outdated", record.display())]
+    DeploymentMismatch {
+        /// The record in the state directory.
+        record: PathBuf,
+        /// The deployment that it names.
+        recorded: DeploymentId,
+        /// The deployment of the drives or peers.
+        found: DeploymentId,
+    },
+    /// All drives are empty, and the state directory may name a deployment.
+    #[error("all drives are empty, and {} is unreadable ({reason}): mount the drives, or remove that file to format them", record.display())]
+    RecordUnreadable {
+        /// The record in the state directory.
+        record: PathBuf,
+        /// Why it cannot be read.
+        reason: String,
+    },
+    /// A drive would be formatted on a bare mount point.
+    #[error("refusing to format drives: {} is not mounted; mount it, or remove it from {}", mount.display(), listed_in.display())]
+    NotMounted {
+        /// The mount point.
+        mount: PathBuf,
+        /// The file that lists it.
+        listed_in: PathBuf,
+    },
+    /// Two deployments have half of the drives each.
+    #[error("half of the drives belong to deployment {0} and half to {1}: unmount the wrong ones")]
+    Ambiguous(DeploymentId, DeploymentId),
+    /// Several nodes, and no deployment that they agreed on.
+    #[error("the nodes have not agreed on a deployment")]
+    NotBootstrapped,
+    /// The cluster secret cannot be had.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    /// A master key cannot be had.
+    #[error(transparent)]
+    Key(#[from] MissingKey),
+    /// A directory cannot be formatted.
+    #[error(transparent)]
+    Format(#[from] drive::FormatError),
+    /// The operating system gives no randomness.
+    #[error("no randomness to be had")]
+    Randomness,
+    /// A thread ended before its work.
+    #[error("a drive could not be opened")]
+    Interrupted,
+}

@@ -1,0 +1,341 @@
+//! What operators' commands ask of a running node, and nodes of each other for them: one request, one answer.
+//!
+//! Any node answers whoever knows the root credential or the cluster secret, on the port of clients, over TLS of its own
+//! (`peer::join`). It proves that it knows the credential, too: nobody in between hears or changes anything.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use admin_api::{HealRequest, ProfileRequest, ServiceAction, StreamRequest};
+use bytes::Bytes;
+use iam::Admission;
+use rpc::{
+    JoinError, JoinKey, MismatchLogger, OPERATOR_ALPN, RpcFuture, RpcHandler, RpcServer, Service,
+};
+use rustls::ServerConfig;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio_rustls::server::TlsStream;
+use types::NodeId;
+
+use crate::admission::Connection;
+use crate::audit::AuditEvent;
+use crate::bucket_usage::PageRequest;
+use crate::config::{PoolAction, RemoteNode};
+use crate::discovery::find_local_secret;
+use crate::listen::{AlpnHandler, ConnectionFuture};
+use crate::local_node::LocalNode;
+use crate::pool_admin;
+use crate::request_log::peer_address;
+use crate::root_key::RootKey;
+use crate::speedtest::{self, NodeTask};
+
+/// How long an answer may take.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Enough for the largest backup at 1 MiB/s.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
+/// The first byte of an answer: the rest is what was asked for, or says in one line why there is none.
+const TAG_OK: u8 = 0;
+const TAG_ERROR: u8 = 1;
+
+/// What may be asked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum NodeRequest {
+    /// A backup of the ledger.
+    #[serde(rename = "BackUpLedger")]
+    BackUpState,
+    /// Where this node stores the cluster secret.
+    SecretLocation,
+    /// Something about pools. The answer says how they are then.
+    Pools(PoolAction),
+    /// One page of what buckets held when this node counted last.
+    #[serde(rename = "Inventory")]
+    BucketUsage(PageRequest),
+    /// To hold this node up, or to end it.
+    Service(ServiceAction),
+    /// How all of it looks from this node.
+    #[serde(rename = "State")]
+    HealthSummary,
+    /// Whether this node restarts the others.
+    #[serde(rename = "Rolls")]
+    IsRestarting,
+    /// The keys that clients change through this node.
+    #[serde(rename = "Busy")]
+    LockedKeys,
+    /// Something about what is healed through this node.
+    Heal(HealRequest),
+    /// What happened here since the listener of this number was told last.
+    #[serde(rename = "Follow")]
+    PollEvents(u64, StreamRequest),
+    /// How this node and its machine do.
+    #[serde(rename = "Vitals")]
+    HostMetrics,
+    /// On what this node spends time and memory.
+    Profile(ProfileRequest),
+    /// Some of the sessions that this node knows of, after this access key; only those of this name or owner.
+    Sessions(String, Option<String>),
+    /// To have a part in measuring how fast something is.
+    #[serde(rename = "Race")]
+    SpeedTest(NodeTask),
+    /// Under which master keys this node writes.
+    KeySetup,
+    /// Whether this node could read and write without that one.
+    #[serde(rename = "Spare")]
+    CanSpare(u64),
+    /// To look for all shard files of its slots in this pool's set.
+    #[serde(rename = "Files")]
+    CheckShardFiles(u16, u16),
+}
+
+/// Why a node did not do what it was asked.
+#[derive(Debug, thiserror::Error)]
+#[error("{node}: {reason}")]
+pub struct NodeAdminError {
+    node: String,
+    reason: String,
+}
+
+/// Asks a running node.
+pub(crate) async fn send_request(
+    contact: &RemoteNode,
+    request: &NodeRequest,
+) -> Result<Vec<u8>, NodeAdminError> {
+    let node = contact.node.to_string();
+    let to_error = |reason: String| NodeAdminError {
+        node: node.clone(),
+        reason,
+    };
+    let root = &contact.root;
+    let key = JoinKey::derive(&root.access_key, root.secret_key.expose());
+    // The node counts each rejected key as a failed sign-in. The secret comes last, so that this
+    // happens only if the configured password is wrong.
+    let secret = find_local_secret(contact).map(|it| JoinKey::from_cluster_secret(it.bytes()));
+    let keys: Vec<JoinKey> = [key].into_iter().chain(secret).collect();
+    let time_limit = match request {
+        NodeRequest::BackUpState => BACKUP_TIMEOUT,
+        _ => RESPONSE_TIMEOUT,
+    };
+    let request = serde_json::to_vec(request).map_err(|error| to_error(error.to_string()))?;
+    let response = rpc::join::call(OPERATOR_ALPN, &node, &keys, &request, time_limit).await;
+    let explain = |error: JoinError| match error {
+        JoinError::WrongKey => {
+            format!(
+                "{error}: set the current one, or SARSEN_STATE_DIR on a node if the node CA was never rotated"
+            )
+        }
+        error => error.to_string(),
+    };
+    response
+        .map_err(explain)
+        .and_then(decode_response)
+        .map_err(to_error)
+}
+
+/// What was asked for, or why there is nothing.
+pub(crate) fn decode_response(mut response: Vec<u8>) -> Result<Vec<u8>, String> {
+    match response.first() {
+        Some(&TAG_OK) => Ok(response.split_off(1)),
+        Some(&TAG_ERROR) => Err(String::from_utf8_lossy(&response.split_off(1)).into_owned()),
+        _ => Err("its answer is not understood".to_owned()),
+    }
+}
+
+/// Where operators' commands come in.
+pub(crate) struct NodeAdminServer {
+    tls: Arc<ServerConfig>,
+    handler: OnceLock<Arc<RequestHandler>>,
+}
+
+impl NodeAdminServer {
+    /// Nobody is answered yet.
+    pub(crate) fn new() -> Result<Arc<Self>, rpc::Error> {
+        Ok(Arc::new(Self {
+            tls: rpc::join_server_config(OPERATOR_ALPN)?,
+            handler: OnceLock::new(),
+        }))
+    }
+
+    /// Answers from now on, for this node. Others may ask it through their host.
+    pub(crate) fn open(&self, node: Arc<LocalNode>, host: Option<&RpcServer>) {
+        let key = RootKey::new(
+            Arc::clone(&node.cluster_state),
+            &node.node_ca,
+            &node.topology.secret,
+            None,
+        );
+        let handler = Arc::new(RequestHandler {
+            node,
+            key,
+            rejected_callers: MismatchLogger::default(),
+        });
+        if let Some(host) = host {
+            host.register_service(
+                Service::Node,
+                Arc::new(NodeAdminService(Arc::clone(&handler))),
+            );
+        }
+        // A process is started once.
+        let _ = self.handler.set(handler);
+    }
+}
+
+impl AlpnHandler for NodeAdminServer {
+    fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
+        let open = protocol == OPERATOR_ALPN && self.handler.get().is_some();
+        open.then(|| Arc::clone(&self.tls))
+    }
+
+    fn serve(
+        &self,
+        mut stream: TlsStream<rpc::Socket>,
+        connection: Arc<Connection>,
+    ) -> ConnectionFuture {
+        let handler = self.handler.get().cloned();
+        Box::pin(async move {
+            let Some(handler) = handler else { return };
+            let (auth_failures, from) = (
+                &handler.node.sources.sinks.auth_failures,
+                peer_address(&stream),
+            );
+            auth_failures.delay_handshake(from, RESPONSE_TIMEOUT).await;
+            let keys = handler.key.accepted().await;
+            let caller = rpc::join::caller_ip(&stream);
+            let respond = async |request: Vec<u8>, key: JoinKey| {
+                connection.mark_authenticated();
+                let response = handler.handle_as_root(&request).await;
+                handler.audit(&caller, &key, &request, &response);
+                response
+            };
+            if let Err(error) = rpc::join::serve_request(&mut stream, &keys, respond).await {
+                auth_failures.record_handshake(from, "OperatorHandshake", &error);
+                handler
+                    .rejected_callers
+                    .log_join_failure(&caller, "root credential", &error);
+            }
+        })
+    }
+}
+
+/// Where other nodes ask.
+struct NodeAdminService(Arc<RequestHandler>);
+
+impl RpcHandler for NodeAdminService {
+    fn handle_call(&self, _from: NodeId, request: Bytes) -> RpcFuture {
+        let handler = Arc::clone(&self.0);
+        Box::pin(async move { Ok(handler.handle(&request).await.into()) })
+    }
+}
+
+/// Who answers.
+struct RequestHandler {
+    node: Arc<LocalNode>,
+    key: RootKey,
+    rejected_callers: MismatchLogger,
+}
+
+impl RequestHandler {
+    /// Writes the audit record of an operator command, before the response is sent.
+    fn audit(&self, from: &str, key: &JoinKey, request: &[u8], response: &[u8]) {
+        let error = match response {
+            [TAG_ERROR, reason @ ..] => Some(String::from_utf8_lossy(reason).into_owned()),
+            _ => None,
+        };
+        let (name, tags) = match serde_json::from_slice::<NodeRequest>(request).ok() {
+            Some(NodeRequest::BackUpState) => {
+                if error.is_none() {
+                    tracing::info!(from, "sending a backup of the cluster state");
+                }
+                ("ClusterStateBackup", json!({}))
+            }
+            request => ("OperatorCommand", json!({ "request": request })),
+        };
+        let event = AuditEvent::new(name, from, key, tags, error);
+        self.node.sources.sinks.audit.record_event(&event);
+    }
+
+    /// Handles a request that was authenticated with the root credential.
+    async fn handle_as_root(&self, request: &[u8]) -> Vec<u8> {
+        // Backups stay possible: they are encrypted, and no other user can take them.
+        let is_backup = matches!(
+            serde_json::from_slice(request),
+            Ok(NodeRequest::BackUpState | NodeRequest::SecretLocation)
+        );
+        if self.node.iam.is_root_disabled() && !is_backup {
+            let reason = "root access is disabled by API_ROOT_ACCESS=off; use `sarsen admin` as another administrator";
+            return [&[TAG_ERROR], reason.as_bytes()].concat();
+        }
+        self.handle(request).await
+    }
+
+    async fn handle(&self, request: &[u8]) -> Vec<u8> {
+        let response = match serde_json::from_slice(request) {
+            Ok(request) => {
+                if matches!(
+                    request,
+                    NodeRequest::BackUpState | NodeRequest::Pools(_) | NodeRequest::Service(_)
+                ) {
+                    tracing::info!(?request, "an operator asks");
+                }
+                self.execute(request).await
+            }
+            Err(_) => Err("it is of another release, and does not know this request".to_owned()),
+        };
+        match response {
+            Ok(payload) => [&[TAG_OK], &payload[..]].concat(),
+            Err(reason) => [&[TAG_ERROR], reason.as_bytes()].concat(),
+        }
+    }
+
+    /// Does what is asked; says in one line why not.
+    async fn execute(&self, request: NodeRequest) -> Result<Vec<u8>, String> {
+        match request {
+            NodeRequest::BackUpState => {
+                let backup = self.node.cluster_state.back_up().await;
+                backup.map_err(|error| error.to_string())
+            }
+            NodeRequest::SecretLocation => Ok(self
+                .node
+                .topology
+                .secret_location
+                .backup_advice()
+                .into_bytes()),
+            NodeRequest::Pools(command) => {
+                let output = pool_admin::execute(&self.node, command).await;
+                output.map(String::into_bytes)
+            }
+            NodeRequest::BucketUsage(request) => json(&self.node.usage.borrow().page(request)),
+            NodeRequest::Service(action) => {
+                self.node.control.apply(action);
+                Ok(Vec::new())
+            }
+            NodeRequest::Heal(command) => {
+                let report = self.node.heal_jobs.handle(command);
+                json(&report)
+            }
+            NodeRequest::PollEvents(feed_id, filter) => {
+                Ok(self.node.sources.poll_feed(feed_id, &filter).await)
+            }
+            NodeRequest::HostMetrics => json(&self.node.host_metrics().await),
+            NodeRequest::Profile(mode) => json(&self.node.profiler.run(mode).await?),
+            NodeRequest::Sessions(after, only) => {
+                json(&self.node.sessions(&after, only.as_deref()))
+            }
+            NodeRequest::SpeedTest(task) => speedtest::run(&self.node, task).await,
+            NodeRequest::KeySetup => Ok(self.node.keyring.source().config_id().into_bytes()),
+            NodeRequest::CanSpare(node) => json(&self.node.can_spare(NodeId::new(node))),
+            NodeRequest::CheckShardFiles(pool, set) => {
+                self.node.store.request_full_file_check(pool, set);
+                Ok(Vec::new())
+            }
+            NodeRequest::HealthSummary => json(&self.node.health_summary()),
+            NodeRequest::IsRestarting => {
+                json(&self.node.control.rolling_restart.try_lock().is_err())
+            }
+            NodeRequest::LockedKeys => json(&self.node.locked_keys()),
+        }
+    }
+}
+
+fn json(response: &impl Serialize) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(response).map_err(|error| error.to_string())
+}

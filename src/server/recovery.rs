@@ -1,0 +1,547 @@
+//! The ledger begun anew, by a command on a node that is stopped: from what that node knows, after a majority of
+//! the nodes is lost for good or too many drives forgot something, or from a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{
+    Backup, BackupError, LocalRaftState, NodeCa, PeerRaftStatus, RaftTransport, RecoveryCheckError,
+    State, query_raft_status,
+};
+use drive::Drive;
+use futures_util::future::join_all;
+use rpc::{Peers, Probe};
+use tokio::task::spawn_blocking;
+use types::DeploymentId;
+
+use crate::cluster::{RaftRpcClient, ResolvedConfig};
+use crate::config::{self, Config, LossConsent, RecoveryMode, find_local_node};
+use crate::data_loss::{self, LossError};
+use crate::discovery::{
+    DiscoveryError, DriveDiscovery, Topology, accept_stale_drive, discover, has_fewer_pools,
+    persist_pools,
+};
+use crate::layout::Layout;
+use crate::log_buffer::LogBuffer;
+use crate::node_ca::CaManager;
+use crate::offline_drive::OfflineDrive;
+use crate::startup::interfaces;
+use crate::state_init::{StateInitError, check_pools, is_accepted_stale, most_drives_rebuilding};
+use crate::telemetry;
+
+/// How long other nodes have to say that they are there.
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Looking in both pools is no default: one of them may be lost with the majority, and would take the other along.
+const MISSED_MIGRATION_NOTICE: &str = "Objects that moved to another pool while this node was away are not found, and come back if they are deleted. \
+    If there may be such, make a backup once it serves, and `restore` that before clients return.\n";
+
+/// Why the ledger was not begun anew. Then nothing has changed.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// The backup cannot be read.
+    #[error("{}: {source}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// The file gives no ledger back.
+    #[error("{}: {reason}", path.display())]
+    Backup {
+        /// The file.
+        path: PathBuf,
+        /// What it is instead.
+        reason: BackupError,
+    },
+    /// The backup is of other drives.
+    #[error("{}: a backup of deployment {in_backup}, and the drives here belong to {on_drives}", path.display())]
+    DeploymentMismatch {
+        /// The file.
+        path: PathBuf,
+        /// That of the backup.
+        in_backup: String,
+        /// That of the drives.
+        on_drives: DeploymentId,
+    },
+    /// There is nothing to begin with.
+    #[error("none of these directories is a drive of this node: there is no ledger to begin anew")]
+    NoDrives,
+    /// Its next start would give the new ledger up for that of the others.
+    #[error(
+        "most drives of this node are new, or have forgotten something: restore the backup on another node"
+    )]
+    StaleDrives,
+    /// The new ledger would take the place of one that is in use.
+    #[error("node {0} runs: stop all nodes first")]
+    NodeRunning(u64),
+    /// A running node cannot be asked, so it would be mistaken for a lost one.
+    #[error(
+        "{0} is running with another node CA, so one of the two nodes missed a rotation: start this node to synchronize them, or stop that one"
+    )]
+    CaMismatch(String),
+    /// Data would be lost, and the operator has not agreed.
+    #[error(transparent)]
+    Loss(#[from] LossError),
+    /// The other nodes speak against it.
+    #[error(transparent)]
+    Rejected(#[from] RecoveryCheckError),
+    /// The ledger's own reason.
+    #[error(transparent)]
+    ClusterState(#[from] cluster_state::Error),
+    /// The drives cannot be had.
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+    /// The pools that are named are not those of the ledger.
+    #[error(transparent)]
+    StateInit(#[from] StateInitError),
+    /// Logs cannot be had as asked for.
+    #[error(transparent)]
+    Telemetry(#[from] telemetry::Error),
+    /// This node is none of those that are named.
+    #[error(transparent)]
+    Config(#[from] config::Error),
+    /// Other nodes cannot be asked.
+    #[error(transparent)]
+    Rpc(#[from] rpc::Error),
+}
+
+/// Begins the ledger anew from what this node knows of it. Says what came of it.
+pub(crate) async fn recover(
+    config: &Config,
+    recovery: RecoveryMode,
+    consent: LossConsent,
+) -> Result<String, RecoverError> {
+    let (node_config, discovery) = discover_node(config).await?;
+    if recovery == RecoveryMode::AcceptStaleDrives {
+        data_loss::discard_damage(&discovery, None, consent).await?;
+    }
+    let node = StoppedNode::open(&node_config, discovery, consent).await?;
+    let recovered = match recovery {
+        RecoveryMode::AcceptStaleDrives => node.accept_stale_drives().await,
+        RecoveryMode::Normal | RecoveryMode::SearchBothPools => node.recover(recovery).await,
+    };
+    node.topology.close().await;
+    recovered
+}
+
+/// Begins the ledger anew from a backup. Says what came of it.
+pub(crate) async fn restore(
+    config: &Config,
+    path: &Path,
+    consent: LossConsent,
+) -> Result<String, RecoverError> {
+    let owned_path = || path.to_owned();
+    let file = std::fs::read(path).map_err(|source| RecoverError::File {
+        path: owned_path(),
+        source,
+    })?;
+    let invalid = |reason| RecoverError::Backup {
+        path: owned_path(),
+        reason,
+    };
+    let backup = Backup::parse(&file).map_err(invalid)?;
+    let (node_config, discovery) = discover_node(config).await?;
+    let on_drives = discovery.deployment().ok_or(RecoverError::NoDrives)?;
+    if backup.deployment != on_drives.to_string() {
+        return Err(RecoverError::DeploymentMismatch {
+            path: owned_path(),
+            in_backup: backup.deployment.to_owned(),
+            on_drives,
+        });
+    }
+    let secret = discovery.secret().map_err(DiscoveryError::from)?;
+    let (index, state) = backup.decrypt(&secret).map_err(invalid)?;
+    data_loss::discard_damage(&discovery, Some(&state), consent).await?;
+    let node = StoppedNode::open(&node_config, discovery, consent).await?;
+    let restored = node.restore(index, state).await;
+    node.topology.close().await;
+    restored
+}
+
+/// Looks which node this is, and what its directories hold.
+async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscovery), RecoverError> {
+    telemetry::start(&config.output, &LogBuffer::new())?;
+    let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
+    let node_config =
+        ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id));
+    let mut discovery = discover(&node_config.config, node_config.node_id)?;
+    discovery.disable_formatting();
+    discovery.keys = None;
+    Ok((node_config, discovery))
+}
+
+async fn check_peers_share_ca(
+    node_config: &ResolvedConfig,
+    ca: &CaManager,
+) -> Result<(), RecoverError> {
+    let others = node_config
+        .nodes
+        .iter()
+        .filter(|(node, _)| **node != node_config.node_id);
+    let probes = others.map(|(node, address)| async move {
+        match ca.credentials().probe(*node, address, PEER_TIMEOUT).await {
+            Probe::OtherCa => Err(RecoverError::CaMismatch(address.clone())),
+            _ => Ok(()),
+        }
+    });
+    join_all(probes).await.into_iter().collect()
+}
+
+/// A node that does not serve, with its drives open.
+struct StoppedNode {
+    node_id: u64,
+    topology: Arc<Topology>,
+    /// The newest node CA on the drives.
+    node_ca: NodeCa,
+    peers: Vec<u64>,
+    transport: Arc<dyn RaftTransport>,
+    consent: LossConsent,
+}
+
+impl StoppedNode {
+    async fn open(
+        node_config: &ResolvedConfig,
+        discovery: DriveDiscovery,
+        consent: LossConsent,
+    ) -> Result<Self, RecoverError> {
+        if discovery.deployment().is_none() {
+            return Err(RecoverError::NoDrives);
+        }
+        let placeholder =
+            |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
+        let topology = spawn_blocking(move || discovery.format_and_open(None, placeholder)).await;
+        let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
+        let (node_id, topology) = (node_config.node_id, Arc::new(topology));
+        let ca = CaManager::load(&topology).await?;
+        if let Err(error) = check_peers_share_ca(node_config, &ca).await {
+            topology.close().await;
+            return Err(error);
+        }
+        let peers = Peers::new(node_id, ca.credentials().clone(), node_config.nodes.clone());
+        let others = node_config.nodes.keys().filter(|node| **node != node_id);
+        Ok(Self {
+            node_id: node_id.as_u64(),
+            topology,
+            node_ca: ca.current(),
+            peers: others.map(|node| node.as_u64()).collect(),
+            transport: Arc::new(RaftRpcClient(peers)),
+            consent,
+        })
+    }
+
+    async fn query_peers(&self) -> BTreeMap<u64, PeerRaftStatus> {
+        query_raft_status(Arc::clone(&self.transport), &self.peers, PEER_TIMEOUT).await
+    }
+
+    async fn recover(&self, recovery: RecoveryMode) -> Result<String, RecoverError> {
+        let local_state =
+            LocalRaftState::read(self.topology.drives(), &self.topology.secret).await?;
+        local_state.check_recovery(self.node_id, &self.query_peers().await)?;
+        let mut state = State::clone(&local_state.state());
+        let pools: BTreeSet<u16> = self.topology.sets.iter().map(|set| set.id.0).collect();
+        let pool_notice = match recovery {
+            RecoveryMode::Normal if pools.len() > 1 => MISSED_MIGRATION_NOTICE,
+            RecoveryMode::Normal => "",
+            _ => self.search_both_pools(&mut state)?,
+        };
+        let buckets = state.buckets.len();
+        let generation = self.start_generation(Ok(local_state), state).await?;
+        Ok(format!(
+            "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n\
+             Lost is what other nodes took and this one did not hear of: the last buckets made or deleted, settings, \
+             credentials.\n\
+             {pool_notice}Start this node as always, then the others: they join it, whether their drives are old or new.\n"
+        ))
+    }
+
+    async fn check_peers_stopped(&self) -> Result<(), RecoverError> {
+        match self.query_peers().await.first_key_value() {
+            Some((node, _)) => Err(RecoverError::NodeRunning(*node)),
+            None => Ok(()),
+        }
+    }
+
+    /// With a new generation, since the ledger may have forgotten grants that drives have seen.
+    async fn accept_stale_drives(&self) -> Result<String, RecoverError> {
+        self.check_peers_stopped().await?;
+        let local_state =
+            LocalRaftState::read_accepting_stale(self.topology.drives(), &self.topology.secret)
+                .await?;
+        let mut state = State::clone(&local_state.state());
+        if state.deployment.is_empty() {
+            return Err(RecoveryCheckError::NoLocalState.into());
+        }
+        for assignment in state.assignments.values_mut() {
+            assignment.accept_stale = true;
+        }
+        let pool_notice = self.search_both_pools(&mut state)?;
+        let generation = self
+            .start_generation(Ok(local_state), state.clone())
+            .await?;
+        // Not only at the next start: that reads the ledger from drives that vote.
+        for drive in self.topology.open_drives() {
+            if is_accepted_stale(&state, &drive.identity()) {
+                accept_stale_drive(&drive)
+                    .await
+                    .map_err(StateInitError::from)?;
+            }
+        }
+        Ok(format!(
+            "The ledger begins anew on this node, as generation {generation}, and all drives vote as they are. Buckets: {}.\n\
+             What was changed last, and only some drives know, may be lost or undone: `sarsen admin heal` names objects that are lost.\n\
+             {pool_notice}{}",
+            state.buckets.len(),
+            self.next_steps()
+        ))
+    }
+
+    fn next_steps(&self) -> &'static str {
+        match self.peers.is_empty() {
+            true if most_drives_rebuilding(&self.topology) => {
+                "Most drives have forgotten something: this node starts after `recover --trust-drives`.\n"
+            }
+            true => "Start this node as always.\n",
+            false => "Start this node as always, then the others: they join it.\n",
+        }
+    }
+
+    /// Has keys looked for in both pools: slots may have moved since that state was true. Says what is left open.
+    fn search_both_pools(&self, state: &mut State) -> Result<&'static str, RecoverError> {
+        check_pools(state, &self.topology)?;
+        let configured = self.topology.sets.iter().map(|set| set.id.0);
+        // Other nodes may be without one that was emptied.
+        let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_decommissioned(*pool);
+        let pools = configured.filter(is_used).collect();
+        Ok(match state.pools.search_both_pools(&pools) {
+            true => "",
+            false => {
+                "There are more than two pools: objects that have moved between them since this ledger was true are not found.\n"
+            }
+        })
+    }
+
+    /// Restores a backup that ends with the entry at `index`.
+    async fn restore(&self, index: u64, backup: State) -> Result<String, RecoverError> {
+        self.check_peers_stopped().await?;
+        let (drives, secret) = (self.topology.drives(), &self.topology.secret);
+        let local_state = match most_drives_rebuilding(&self.topology) {
+            true if !self.peers.is_empty() => return Err(RecoverError::StaleDrives),
+            true => LocalRaftState::read_accepting_stale(drives, secret).await,
+            false => LocalRaftState::read(drives, secret).await,
+        };
+        // What a node knows that was away when the backup was made is of no use.
+        let newer = local_state
+            .as_ref()
+            .ok()
+            .filter(|it| it.last_index() >= index);
+        let known = newer.map(LocalRaftState::state).unwrap_or_default();
+        let is_known = known.deployment == backup.deployment;
+        let bucket_notice = match is_known {
+            true => "Buckets made since are kept, as far as this node knows them.",
+            false => {
+                "Lost are the buckets made since: their objects stay on the drives, out of reach."
+            }
+        };
+        let ca_notice = self.describe_restored_ca(&backup, &local_state);
+        let mut state = backup.merge_for_restore(&known);
+        let pool_notice = match is_known && self.peers.is_empty() {
+            true => "",
+            false => self.search_both_pools(&mut state)?,
+        };
+        let buckets = state.buckets.len();
+        let generation = self.start_generation(local_state, state).await?;
+        Ok(format!(
+            "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n{bucket_notice}\n\
+             Settings and credentials are those of the backup.\n\
+             Newer built-in master keys are taken from each node's drives when it starts.\n{ca_notice}{pool_notice}{}",
+            self.next_steps()
+        ))
+    }
+
+    /// Returns the newest node CA of `state`, the previous cluster state and the drives' copies.
+    fn newest_ca(
+        &self,
+        state: &State,
+        local_state: &Result<LocalRaftState, cluster_state::Error>,
+    ) -> NodeCa {
+        let previous = local_state
+            .as_ref()
+            .ok()
+            .map(|it| it.state().node_ca.clone());
+        let all = [self.node_ca.clone(), state.node_ca.clone()]
+            .into_iter()
+            .chain(previous);
+        all.max_by_key(NodeCa::version).unwrap_or_default()
+    }
+
+    fn describe_restored_ca(
+        &self,
+        backup: &State,
+        local_state: &Result<LocalRaftState, cluster_state::Error>,
+    ) -> String {
+        let newest = self.newest_ca(backup, local_state).version();
+        let generation = newest.generation();
+        if newest > backup.node_ca.version() {
+            format!(
+                "The backup predates the node CA of generation {generation}, which is kept. If that rotation followed a leak, the restored credentials have leaked: rotate them and the CA again.\n"
+            )
+        } else if self.peers.is_empty() {
+            String::new()
+        } else {
+            format!(
+                "The node CA is of generation {generation}. If this node missed a later rotation, it trusts a retired CA until it reaches a node that did not.\n"
+            )
+        }
+    }
+
+    /// Drives of pools that are left out have no part in the new ledger: the next start must not wait to hear what they know.
+    async fn start_generation(
+        &self,
+        local_state: Result<LocalRaftState, cluster_state::Error>,
+        mut state: State,
+    ) -> Result<u16, RecoverError> {
+        state.node_ca = self.newest_ca(&state, &local_state);
+        state.merge_key_versions(&self.topology.persisted_key_versions());
+        let has_fewer = has_fewer_pools(&self.topology).await;
+        if has_fewer {
+            check_pools(&state, &self.topology)?;
+        }
+        let previous = local_state.as_ref().ok().map(LocalRaftState::state);
+        data_loss::confirm_buckets(&self.topology, previous.as_deref(), &state, self.consent)
+            .await?;
+        // Only now that nothing speaks against it: what cannot be read today may be with one more drive.
+        let local_state = match local_state {
+            Ok(local_state) => local_state,
+            Err(error) => {
+                tracing::error!(%error, "what this node holds of the ledger is given up");
+                LocalRaftState::clear(self.topology.drives(), &self.topology.secret).await?
+            }
+        };
+        let generation = local_state
+            .force_new_cluster(self.node_id, state, self.highest_fenced_generation())
+            .await?;
+        if has_fewer {
+            let persisted = persist_pools(&self.topology).await;
+            persisted.map_err(StateInitError::from)?;
+        }
+        Ok(generation)
+    }
+
+    /// The highest generation that the drives of this node ever met, whatever the ledger says.
+    fn highest_fenced_generation(&self) -> u16 {
+        let local = self.topology.open_drives();
+        let fences = local.iter().map(|drive| drive.highest_fence());
+        fences.max().unwrap_or_default().generation()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::ffi::OsString;
+
+    use bytes::Bytes;
+    use drive::MetaWrite;
+    use types::NodeId;
+
+    use super::*;
+    use crate::config::load;
+    use crate::fixture::{DRIVES, TestNode, release};
+
+    /// The server of `rig`, stopped.
+    async fn open_stopped(dir: &Path) -> StoppedNode {
+        let drives = (0..DRIVES).map(|place| dir.join(format!("{place}")).into_os_string());
+        let command = ["sarsen", "server"].map(OsString::from);
+        let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
+        let config = load(command.into_iter().chain(drives), &variables).unwrap();
+        let place = ResolvedConfig::new(&config, NodeId::new(1), Layout::default());
+        let discovery = discover(&place.config, place.node_id).unwrap();
+        StoppedNode::open(&place, discovery, LossConsent::Prompt)
+            .await
+            .unwrap()
+    }
+
+    /// Fails if a generation is used again, though the ledger knows of none: orders would repeat. Fails, too, if
+    /// drives lose their vote with a ledger that never saw them.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn repeated_restores_keep_objects_and_advance_generation() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = TestNode::start(dir.path()).await;
+        node.fill().await;
+        let file = node.cluster_state.back_up().await.unwrap();
+        let assignments = node.cluster_state.view().assignments.clone();
+        node.stop().await;
+        let backup = Backup::parse(&file).unwrap();
+        let mut generations = Vec::new();
+        for round in ["once", "twice"] {
+            let stopped = open_stopped(dir.path()).await;
+            let drives = stopped.topology.drives();
+            drop(
+                LocalRaftState::clear(drives, &stopped.topology.secret)
+                    .await
+                    .unwrap(),
+            );
+            let (index, state) = backup.decrypt(&stopped.topology.secret).unwrap();
+            let output = stopped.restore(index, state).await.unwrap();
+            assert!(
+                output.contains("Lost are the buckets made since"),
+                "{output}"
+            );
+            stopped.topology.close().await;
+            release(&stopped.topology).await;
+            let node = TestNode::start(dir.path()).await;
+            node.check(round).await;
+            // The same again, by an order of this generation.
+            node.put("empty", Vec::new(), store::Versioning::Off).await;
+            let view = node.cluster_state.view();
+            assert_eq!(view.assignments, assignments, "{round}");
+            generations.push(view.generation);
+            node.stop().await;
+        }
+        assert!(generations.is_sorted_by(|one, next| one < next));
+    }
+
+    /// Fails if what cannot be read is removed before the command is refused.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn restore_rejected_for_missing_pool_changes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = TestNode::start(dir.path()).await;
+        let mut backup = State::clone(&node.cluster_state.view());
+        node.stop().await;
+        let assignment = backup.assignments[&(0, 0, 0)].clone();
+        backup.assignments.insert((1, 0, 0), assignment);
+        let stopped = open_stopped(dir.path()).await;
+        let (drives, raft_prefix) = (stopped.topology.drives(), Bytes::from_static(b"raft/"));
+        let write = |key, value: &'static [u8]| MetaWrite {
+            key,
+            value: Some(Bytes::from_static(value)),
+        };
+        for drive in &drives {
+            let records = drive
+                .meta_scan(raft_prefix.clone())
+                .await
+                .unwrap()
+                .into_iter();
+            let mut writes: Vec<_> = records.map(|(key, _)| write(key, &[7; 99])).collect();
+            writes.push(write(Bytes::from_static(b"pools"), &[0, 0, 0, 1]));
+            drive.meta_write(writes).await.unwrap();
+        }
+        let before = drives[0].meta_scan(raft_prefix.clone()).await.unwrap();
+        let read = LocalRaftState::read(drives.clone(), &stopped.topology.secret).await;
+        assert!(read.is_err());
+        let error = stopped.restore(1, backup).await.unwrap_err();
+        assert!(
+            matches!(
+                error,
+                RecoverError::StateInit(StateInitError::PoolNotConfigured(1))
+            ),
+            "{error}"
+        );
+        assert_eq!(drives[0].meta_scan(raft_prefix).await.unwrap(), before);
+        stopped.topology.close().await;
+    }
+}

@@ -1,0 +1,130 @@
+//! Sees what clients ask and what they are told, if anybody wants to know: traces and audits.
+
+mod auth_failures;
+mod record;
+mod redact;
+mod throttle;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+
+use crate::audit::Audit;
+use crate::broadcast::Broadcaster;
+use crate::listen::{Caller, Service};
+use crate::outbox::Outbox;
+use crate::proxies::TrustedProxies;
+
+pub(crate) use auth_failures::{AuthFailures, VerifiedClient, peer_address};
+pub(crate) use record::{NodeContext, RequestRecord};
+
+/// A service whose requests are seen.
+pub(crate) struct RequestLogger<S> {
+    proxies: TrustedProxies,
+    inner: S,
+    sinks: Arc<RequestSinks>,
+}
+
+/// Who hears of requests.
+pub(crate) struct RequestSinks {
+    pub(crate) trace: Arc<Broadcaster<Arc<RequestRecord>>>,
+    pub(crate) audit: Audit,
+    pub(crate) auth_failures: Arc<AuthFailures>,
+}
+
+/// A request under way. It is told when this is dropped: at the end of the answer, or when the client is gone.
+struct PendingRecord {
+    sinks: Arc<RequestSinks>,
+    audit_targets: Vec<Arc<Outbox>>,
+    record: Option<RequestRecord>,
+}
+
+impl<S> RequestLogger<S> {
+    /// Stands in front of `inner`. All learn from these proxies who calls.
+    pub(crate) fn new(proxies: TrustedProxies, inner: S, sinks: Arc<RequestSinks>) -> Self {
+        Self {
+            proxies,
+            inner,
+            sinks,
+        }
+    }
+}
+
+impl Drop for PendingRecord {
+    fn drop(&mut self) {
+        let Some(mut record) = self.record.take() else {
+            return;
+        };
+        record.finish();
+        let record = Arc::new(record);
+        self.sinks
+            .audit
+            .record_request(&record, &self.audit_targets);
+        if self.sinks.trace.has_subscribers() {
+            self.sinks.trace.publish(record);
+        }
+    }
+}
+
+impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
+    type Body = RecordedBody<S::Body>;
+
+    async fn call(&self, mut request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+        let caller = self.proxies.resolve_caller(caller, request.headers());
+        // Before admission control: a delayed request holds only its connection.
+        let failures = &self.sinks.auth_failures;
+        let attempt = failures.begin(&mut request, caller.address.ip()).await;
+        let audit_targets = self.sinks.audit.targets();
+        let is_recorded = self.sinks.trace.has_subscribers() || !audit_targets.is_empty();
+        let mut pending = is_recorded.then(|| PendingRecord {
+            sinks: Arc::clone(&self.sinks),
+            audit_targets,
+            record: Some(RequestRecord::begin(&mut request, caller)),
+        });
+        let response = self.inner.call(request, caller).await;
+        attempt.finish(response.extensions().get());
+        if let Some(record) = pending.as_mut().and_then(|pending| pending.record.as_mut()) {
+            record.set_response(&response);
+        }
+        response.map(|body| RecordedBody { body, pending })
+    }
+}
+
+/// The body of an answer, which is counted if somebody wants to know.
+pub(crate) struct RecordedBody<B> {
+    body: B,
+    pending: Option<PendingRecord>,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for RecordedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        let record = self
+            .pending
+            .as_mut()
+            .and_then(|pending| pending.record.as_mut());
+        if let (Some(record), Poll::Ready(Some(Ok(frame)))) = (record, &polled) {
+            record.bytes_sent += frame.data_ref().map_or(0, Bytes::len) as u64;
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,141 @@
+//! Headers and parameters as others may read them: what is a secret, or proves that somebody knows one, is left out.
+
+use http::header::REFERER;
+use http::{HeaderMap, Uri};
+use s3_types::Query;
+use serde_json::{Map, Value};
+
+/// What stands in place of a secret.
+const REDACTED: &str = "*REDACTED*";
+/// Whose names have any of this in them.
+const SECRET_NAME_PARTS: [&str; 8] = [
+    "authorization",
+    "cookie",
+    "credential",
+    "customer-key",
+    "password",
+    "secret",
+    "signature",
+    "token",
+];
+
+fn is_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRET_NAME_PARTS.iter().any(|secret| name.contains(secret))
+}
+
+/// A word of ASCII with its first letter in upper case.
+pub(super) fn capitalize(word: &str) -> String {
+    let (first, rest) = word.split_at(word.len().min(1));
+    first.to_ascii_uppercase() + rest
+}
+
+/// Each header with all of its values, and written as `Content-Type`: so clients of traces look for it.
+pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
+    let entries = source.keys().map(|name| {
+        let values = source.get_all(name).iter();
+        let values = values.map(|value| match is_secret(name.as_str()) {
+            true => REDACTED.to_owned(),
+            false => {
+                let text = String::from_utf8_lossy(value.as_bytes());
+                // A page may have been found by a presigned link.
+                let end = text.find('?').filter(|_| *name == REFERER);
+                text[..end.unwrap_or(text.len())].to_owned()
+            }
+        });
+        let words: Vec<String> = name.as_str().split('-').map(capitalize).collect();
+        (words.join("-"), values.collect::<Vec<_>>().into())
+    });
+    entries.collect()
+}
+
+/// Each header as one text.
+pub(super) fn joined_headers(source: &HeaderMap) -> Map<String, Value> {
+    let joined = |values: Value| match values {
+        Value::Array(values) => {
+            let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
+            values.join(",").into()
+        }
+        value => value,
+    };
+    let entries = headers(source).into_iter();
+    entries
+        .map(|(name, values)| (name, joined(values)))
+        .collect()
+}
+
+/// Each parameter, decoded. Nothing of a query that cannot be read.
+pub(super) fn parameters(source: &Uri) -> Map<String, Value> {
+    let Ok(query) = Query::parse(source.query().unwrap_or_default()) else {
+        return Map::new();
+    };
+    let redacted = |(name, value): (&str, &str)| {
+        let value = if is_secret(name) { REDACTED } else { value };
+        (name.to_owned(), value.into())
+    };
+    query.pairs().map(redacted).collect()
+}
+
+/// The query as it was sent, but for its secrets.
+pub(super) fn query(source: &Uri) -> String {
+    let pairs = source.query().unwrap_or_default().split('&');
+    let redacted = pairs.map(|pair| match pair.split_once('=') {
+        // A name may hide behind its encoding.
+        Some((name, _)) if name.contains('%') || is_secret(name) => format!("{name}={REDACTED}"),
+        _ => pair.to_owned(),
+    });
+    redacted.collect::<Vec<_>>().join("&")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redacts_secrets_in_headers_and_query() {
+        let mut all = HeaderMap::new();
+        for name in [
+            "authorization",
+            "x-amz-security-token",
+            "x-amz-server-side-encryption-customer-key",
+            "x-amz-copy-source-server-side-encryption-customer-key-md5",
+            "cookie",
+        ] {
+            all.insert(name, "canary".parse().unwrap());
+        }
+        let link = "http://a/b?X-Amz-Signature=canary";
+        all.insert("referer", link.parse().unwrap());
+        all.insert("x-amz-date", "now".parse().unwrap());
+        all.append("x-amz-date", "then".parse().unwrap());
+        let uri: Uri = "/b?X-Amz-Signature=canary&X-Amz-Security-Token=canary&Signature=canary&%53ignature=canary&X-Amz-Credential=canary\
+            &LDAPPassword=canary&WebIdentityToken=canary&prefix=a%2Fb&uploads"
+            .parse()
+            .unwrap();
+        let outputs = [
+            Value::from(headers(&all)).to_string(),
+            Value::from(joined_headers(&all)).to_string(),
+            Value::from(parameters(&uri)).to_string(),
+            query(&uri),
+        ];
+        assert!(
+            outputs.iter().all(|text| !text.contains("canary")),
+            "{outputs:?}"
+        );
+        assert!(
+            outputs[0].contains(r#""X-Amz-Date":["now","then"]"#),
+            "{}",
+            outputs[0]
+        );
+        assert!(
+            outputs[1].contains(r#""X-Amz-Date":"now,then""#),
+            "{}",
+            outputs[1]
+        );
+        assert!(outputs[2].contains(r#""prefix":"a/b""#), "{}", outputs[2]);
+        assert!(
+            outputs[3].ends_with("&prefix=a%2Fb&uploads"),
+            "{}",
+            outputs[3]
+        );
+    }
+}

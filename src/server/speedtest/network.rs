@@ -1,0 +1,81 @@
+//! How fast nodes send each other bytes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use types::NodeId;
+
+use super::{NodeTask, SpeedTestRunner, error_json, per_second, send_line};
+use crate::local_node::LocalNode;
+use crate::node_admin::NodeRequest;
+use crate::node_admin_client::NodeAdminClient;
+
+/// Bytes of an answer, and how many are under way from each node.
+const PAYLOAD_LEN: usize = 1 << 20;
+const CONCURRENCY: usize = 8;
+
+/// Bytes for another node.
+pub(super) fn send(len: usize) -> Result<Vec<u8>, String> {
+    match len <= PAYLOAD_LEN {
+        true => Ok(vec![0; len]),
+        false => Err("nobody needs as many bytes at once".to_owned()),
+    }
+}
+
+/// What this node got from each other one: bytes in a second, by the node's number.
+pub(super) async fn receive(node: &LocalNode, time: Duration) -> BTreeMap<u64, u64> {
+    let Some(admin_client) = node.admin_client.as_ref() else {
+        return BTreeMap::new();
+    };
+    let peers: Vec<NodeId> = admin_client
+        .live_peers()
+        .map(|member| member.node)
+        .collect();
+    let received = peers
+        .into_iter()
+        .map(async |peer| (peer.as_u64(), receive_from(admin_client, peer, time).await));
+    join_all(received).await.into_iter().collect()
+}
+
+async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Duration) -> u64 {
+    let (started, received) = (Instant::now(), AtomicU64::new(0));
+    let request = NodeRequest::SpeedTest(NodeTask::Send(PAYLOAD_LEN));
+    let download = async || {
+        while started.elapsed() < time {
+            match admin_client.call(peer, &request).await {
+                Ok(bytes) => received.fetch_add(bytes.len() as u64, Ordering::Relaxed),
+                // Others are still under way, or it is gone.
+                Err(_) => return,
+            };
+        }
+    };
+    join_all((0..CONCURRENCY).map(|_| download())).await;
+    per_second(received.load(Ordering::Relaxed), started.elapsed())
+}
+
+/// Has all nodes ask all others at the same time, and tells how much each sent and got.
+pub(super) async fn measure(test: &SpeedTestRunner, time: Duration, sender: &mpsc::Sender<Bytes>) {
+    let received = test
+        .run_on_all::<BTreeMap<u64, u64>>(time, |_| NodeTask::Receive(time))
+        .await;
+    let sent = |node: &NodeId| -> u64 {
+        let from = received.values().flatten();
+        from.filter_map(|from| from.get(&node.as_u64())).sum()
+    };
+    let results = received.iter().map(|(node, from)| {
+        let mut result = match from {
+            Ok(from) => json!({ "rx": from.values().sum::<u64>(), "tx": sent(node) }),
+            Err(reason) => error_json(reason),
+        };
+        result["endpoint"] = test.nodes.get(node).cloned().into();
+        result
+    });
+    let results: Vec<Value> = results.collect();
+    send_line(sender, json!({ "nodeResults": results })).await;
+}

@@ -1,0 +1,60 @@
+//! A node that may serve: what a start ends with.
+
+use std::sync::Arc;
+
+use cluster_state::{ClusterState, Credential};
+use maintenance::StoreSync;
+use store::{NoPeers, Store};
+use tokio::task::spawn_blocking;
+use types::NodeId;
+
+use crate::cluster::{ClusterError, ClusterHandle};
+use crate::config::Config;
+use crate::discovery::{DiscoveryError, Topology, open_single_node, update_shares};
+use crate::node_ca::CaManager;
+use crate::startup::Error;
+use crate::state_init;
+use crate::store_setup::open_store;
+
+/// The rooms of a node, open.
+pub(crate) struct StartedNode {
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) cluster_state: Arc<ClusterState>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) node_ca: Arc<CaManager>,
+    /// The root password, if it was made just now.
+    pub(crate) generated_root: Option<Credential>,
+    /// The root credential that this node had stored before this start.
+    pub(crate) previous_root: Option<Credential>,
+    /// What binds it to other nodes, if there are any.
+    pub(crate) cluster_handle: Option<ClusterHandle>,
+    /// What tells the store of the ledger, if nothing does yet.
+    pub(crate) follower: Option<StoreSync>,
+}
+
+/// Starts a node that is alone.
+pub(crate) async fn start_single_node(config: &Config) -> Result<StartedNode, Error> {
+    let task_config = config.clone();
+    let topology = spawn_blocking(move || open_single_node(&task_config)).await;
+    let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
+    let state = state_init::init_single_node(config, &topology).await?;
+    let topology = Arc::new(topology);
+    update_shares(&topology, &state.cluster_state).await;
+    let store = open_store(&topology, &state.cluster_state, Arc::new(NoPeers));
+    let mut follower = StoreSync::new(NodeId::new(state_init::SINGLE_NODE_ID), state.start);
+    follower.apply(&state.cluster_state.view(), &store);
+    let node_ca = CaManager::load(&topology)
+        .await
+        .map_err(ClusterError::from)?;
+    tokio::spawn(Arc::clone(&node_ca).follow(Arc::clone(&state.cluster_state)));
+    Ok(StartedNode {
+        node_ca,
+        topology,
+        cluster_state: state.cluster_state,
+        store: Arc::new(store),
+        generated_root: state.generated_root,
+        previous_root: state.previous_root,
+        cluster_handle: None,
+        follower: Some(follower),
+    })
+}

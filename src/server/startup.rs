@@ -1,0 +1,710 @@
+//! Builds the rooms from a configuration, opens the door, and closes everything in order.
+//! The only file that knows every room.
+
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::{
+    Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StsHandler,
+};
+use cluster_state::{ClusterState, Credential};
+use kms::Keyring;
+use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
+use membership::NodeDriveStatus;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use s3_api::Quotas;
+use s3_types::Domains;
+use tokio::runtime::Runtime;
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+use crate::admin_backend::ClusterAdmin;
+use crate::admin_router::AdminRouter;
+use crate::audit::Audit;
+use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
+use crate::broadcast::Broadcaster;
+use crate::bucket_usage::{self, UsageSnapshot};
+use crate::cluster::{self, ClusterError, ClusterHandle, PeerAcceptor, drive_report};
+use crate::config::{self, Config, IdentityConfig, Secret, find_local_node};
+use crate::cors::Cors;
+use crate::discovery::{DiscoveryError, Topology, flush_bootstrap_files, maintain_bootstrap_files};
+use crate::heal_jobs::HealJobs;
+use crate::host::{keep_blocking_thread_alive, memory_max};
+use crate::initial_buckets::create_initial_buckets;
+use crate::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
+use crate::listen::{AlpnHandler, BindError, HttpServer, bind};
+use crate::local_node::{LocalNode, is_online};
+use crate::log_buffer::LogBuffer;
+use crate::maintenance_context::ClusterConditions;
+use crate::metrics::Metrics;
+use crate::node_admin::NodeAdminServer;
+use crate::node_admin_client::NodeAdminClient;
+use crate::profile::Profiler;
+use crate::reattach::{self, DriveMonitor};
+use crate::rebalance;
+use crate::rebuild;
+use crate::reloadable::{Reloadable, effective_config};
+use crate::request_log::{AuthFailures, NodeContext, RequestLogger, RequestSinks};
+use crate::router::Router;
+use crate::s3_service::{S3Service, default_slots};
+use crate::shutdown::{ServiceControl, StopSignals, hangups, reexec};
+use crate::started_node::{StartedNode, start_single_node};
+use crate::startup_gate::StartupGate;
+use crate::state_init::StateInitError;
+use crate::streaming::EventSources;
+use crate::tls::Certificates;
+use crate::{
+    degraded, fault_tolerance, node_ca, root_credential, status_log, storage_trace, telemetry, tls,
+};
+
+/// Why a server did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Logs cannot be had as asked for.
+    #[error(transparent)]
+    Telemetry(#[from] telemetry::Error),
+    /// Certificates cannot be had.
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+    /// The port cannot be had.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The drives cannot be had.
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+    /// The ledger cannot be had.
+    #[error(transparent)]
+    StateInit(#[from] StateInitError),
+    /// This node is none of those that are named.
+    #[error(transparent)]
+    Config(#[from] config::Error),
+    /// The other nodes cannot be joined.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Codes or hashes do not give what they should on this machine.
+    #[error("the self test of codes and hashes failed: this machine computes wrongly")]
+    SelfTest,
+    /// The system refuses what every process may have.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+}
+
+/// Serves until the process is told to stop. Blocks.
+// The runtime is made here and not by the binary, which would be compiled with all of the server in it.
+pub(crate) fn serve(config: Config) -> Result<(), Error> {
+    // Where it was started from: an update may have put another one there by the time that it is needed.
+    let program = std::env::current_exe()?;
+    let control = Arc::<ServiceControl>::default();
+    let runtime = Runtime::new()?;
+    runtime.spawn(keep_blocking_thread_alive());
+    let result = runtime.block_on(run(config, &control));
+    runtime.shutdown_background();
+    match result {
+        Ok(()) if control.should_restart() => Err(reexec(&program).into()),
+        Err(Error::Cluster(error @ ClusterError::Detached)) => {
+            tracing::warn!(%error, "restarting to look for the offline drives again");
+            Err(reexec(&program).into())
+        }
+        result => result,
+    }
+}
+
+async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error> {
+    let log_buffer = LogBuffer::new();
+    telemetry::start(&config.output, &log_buffer)?;
+    // First of all: they may be why the start fails, or waits.
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let mut stop = StopSignals::listen(control)?;
+    let hangups = hangups()?;
+    raise_file_limit();
+    disable_core_dumps();
+    let interfaces = interfaces();
+    let certificates = Certificates::load(&config.tls, &interfaces)?;
+    let tls = tls_acceptor(&config, certificates.as_ref())?;
+    let listeners = bind(&config.address).await?;
+    let listening = listeners.iter().map(|listener| listener.local_addr());
+    let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
+    erasure::self_test().map_err(|_| Error::SelfTest)?;
+
+    // The port is open from here on: other nodes are met while this one starts.
+    let auth_failures = Arc::<AuthFailures>::default();
+    let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
+    let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
+    let nodes = acceptor
+        .clone()
+        .map(|acceptor| acceptor as Arc<dyn AlpnHandler>);
+    let handlers = nodes.into_iter().chain([Arc::clone(&admin_server) as _]);
+    let handlers = handlers.chain(certificates.as_deref().and_then(Certificates::acme_handler));
+    let (metrics, startup_gate) = (Arc::new(Metrics::new()), StartupGate::new());
+    let server = HttpServer::new(
+        startup_gate.clone(),
+        tls,
+        handlers.collect(),
+        Arc::clone(&metrics),
+        &config.limits,
+    );
+    let (stop_tx, stop_rx) = watch::channel(false);
+    let mut serving = tokio::spawn(server.serve(listeners, stop_rx));
+    let (mut started, keyring) = tokio::select! {
+        started = start_node(&config, acceptor.as_ref()) => started?,
+        () = stop.next() => return Ok(()),
+    };
+
+    // Old uploads may be younger by what was set.
+    let rate =
+        effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
+    let (rate_tx, rate_limits) = watch::channel(rate);
+    let background = BackgroundTasks::start(
+        &config,
+        &rate_limits.into(),
+        &metrics,
+        &mut started,
+        keyring,
+        control,
+    );
+    let (drain, draining) = watch::channel(false);
+    let sources = event_sources(&config, &started, &listening, log_buffer, auth_failures)?;
+    let port = (listening, certificates.clone());
+    let node = build_node(
+        &config,
+        &started,
+        &background,
+        (draining, sources),
+        port,
+        control,
+    );
+    let host = started
+        .cluster_handle
+        .as_ref()
+        .map(|cluster_handle| &*cluster_handle.host);
+    admin_server.open(Arc::clone(&node), host);
+    let (service, reloadable) = build_service(&config, &started, &node, metrics, rate_tx);
+    tokio::spawn(reloadable.watch_settings());
+    spawn_reporters(&node, acceptor, started.previous_root.take());
+    startup_gate.open(service);
+    let transport = client_transport(certificates.as_deref());
+    announce(
+        &config,
+        transport,
+        &node,
+        started.generated_root.take(),
+        interfaces,
+    )?;
+    if let Some(certificates) = certificates {
+        tokio::spawn(certificates.run_reload_loop(hangups));
+    }
+    tokio::select! {
+        abandoned = &mut serving => {
+            if let Ok(abandoned @ 1..) = abandoned {
+                tracing::warn!(abandoned, "connections were still busy at the end");
+            }
+        }
+        () = stop.watch(drain, leave_cluster(started.cluster_handle.as_ref(), &node, &config), stop_tx) => {}
+    }
+    node.sources.sinks.audit.flush().await;
+    background.stop(&started).await;
+    close(started).await;
+    Ok(())
+}
+
+/// Starts the tasks that log and audit root changes, joins, CA rotations and the cluster's status.
+fn spawn_reporters(
+    node: &Arc<LocalNode>,
+    acceptor: Option<Arc<PeerAcceptor>>,
+    old_root: Option<Credential>,
+) {
+    tokio::spawn(root_credential::watch(Arc::clone(node), old_root));
+    tokio::spawn(cluster::audit_joins(acceptor, Arc::clone(node)));
+    tokio::spawn(node_ca::run_rotations(Arc::clone(node)));
+    tokio::spawn(status_log::run(Arc::clone(node)));
+}
+
+/// Returns a function that reports the status of all drives: from gossip in a cluster.
+fn drive_status_source(
+    topology: &Arc<Topology>,
+    cluster_handle: Option<&ClusterHandle>,
+) -> impl Fn() -> Vec<NodeDriveStatus> + use<> {
+    let members =
+        cluster_handle.map(|cluster_handle| Arc::clone(&cluster_handle.publisher.members));
+    let topology = Arc::clone(topology);
+    move || match &members {
+        Some(members) => cluster::drives_known_to_all(members),
+        None => topology
+            .local_handles()
+            .map(|handle| drive_report(handle))
+            .collect(),
+    }
+}
+
+fn tls_acceptor(
+    config: &Config,
+    certificates: Option<&Arc<Certificates>>,
+) -> Result<Option<TlsAcceptor>, Error> {
+    let clients = &config.identity.client_ca_paths;
+    let tls = certificates.map(|found| found.server_config(clients));
+    Ok(tls.transpose()?.map(|tls| TlsAcceptor::from(Arc::new(tls))))
+}
+
+fn build_node(
+    config: &Config,
+    started: &StartedNode,
+    background: &BackgroundTasks,
+    (draining, sources): (watch::Receiver<bool>, Arc<EventSources>),
+    (listening, certificates): (Vec<SocketAddr>, Option<Arc<Certificates>>),
+    control: &Arc<ServiceControl>,
+) -> Arc<LocalNode> {
+    let iam = iam::Iam::new(
+        Arc::clone(&started.cluster_state),
+        config.trust.staleness_max,
+    );
+    let iam = Arc::new(iam.with_root_disabled(config.trust.root_disabled));
+    if started.cluster_handle.is_some() {
+        let iam = Arc::clone(&iam);
+        tokio::spawn(async move { iam.run_pause_detector().await });
+    }
+    let node = Arc::new(LocalNode {
+        iam,
+        draining,
+        listening,
+        certificates,
+        topology: Arc::clone(&started.topology),
+        store: Arc::clone(&started.store),
+        cluster_state: Arc::clone(&started.cluster_state),
+        node_ca: Arc::clone(&started.node_ca),
+        maintenance: Arc::clone(background.maintenance.stats()),
+        keyring: Arc::clone(&background.keyring),
+        encrypts_by_default: config.keys.default_encryption.is_some(),
+        usage: background.usage.clone(),
+        control: Arc::clone(control),
+        configured_root: root_credential::configured(config),
+        profiler: Profiler::default(),
+        heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
+        sources,
+        admin_client: started.cluster_handle.as_ref().map(NodeAdminClient::new),
+    });
+    if let Some(cluster_handle) = &started.cluster_handle {
+        cluster_handle
+            .publisher
+            .node
+            .get_or_init(|| Arc::downgrade(&node));
+    }
+    node
+}
+
+/// What happens on this node, for those who follow it or keep it.
+fn event_sources(
+    config: &Config,
+    started: &StartedNode,
+    listening: &[SocketAddr],
+    log_buffer: Arc<LogBuffer>,
+    auth_failures: Arc<AuthFailures>,
+) -> io::Result<Arc<EventSources>> {
+    let node_config = started
+        .cluster_handle
+        .as_ref()
+        .map(|cluster_handle| &cluster_handle.publisher.node_config);
+    let nodes = node_config.map_or(&config.nodes, |node_config| &node_config.config.nodes);
+    let configured = nodes
+        .get(&started.topology.node_id)
+        .map(ToString::to_string);
+    let listen_address = || listening.first().map(ToString::to_string);
+    let node_info = NodeContext {
+        deployment: started.cluster_state.view().deployment.clone(),
+        node: configured.or_else(listen_address).unwrap_or_default(),
+        domains: Domains::new(config.domains.iter().map(String::as_str)),
+    };
+    let sinks = Arc::new(RequestSinks {
+        trace: Broadcaster::new(),
+        auth_failures,
+        audit: Audit::new(node_info.clone(), config, started, &log_buffer)?,
+    });
+    let traces = storage_trace::install(&started.topology, &started.store, &started.cluster_state);
+    Ok(EventSources::new(node_info, sinks, log_buffer, traces))
+}
+
+async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
+    if let Some(cluster_handle) = cluster_handle {
+        cluster_handle.hand_over_leases().await;
+        // First, or what is written between heal's end and the news of the withdrawal may need these drives.
+        cluster_handle.stop_remote_writes().await;
+        node.wait_until_unneeded(config.limits.shutdown_timeout)
+            .await;
+        cluster_handle
+            .withdraw_drives(config.limits.shutdown_timeout)
+            .await;
+    }
+}
+
+/// Where other nodes come in, if there are any.
+async fn peer_acceptor(
+    config: &Config,
+    interfaces: &[IpAddr],
+    auth_failures: &Arc<AuthFailures>,
+) -> Result<Option<Arc<PeerAcceptor>>, Error> {
+    if config.nodes.len() < 2 {
+        return Ok(None);
+    }
+    let configured_id = find_local_node(&config.nodes, &config.address, interfaces).await?;
+    Ok(Some(PeerAcceptor::new(
+        configured_id,
+        Arc::clone(auth_failures),
+    )?))
+}
+
+async fn start_node(
+    config: &Config,
+    acceptor: Option<&Arc<PeerAcceptor>>,
+) -> Result<(StartedNode, Arc<Keyring>), Error> {
+    let started = match acceptor {
+        Some(acceptor) => cluster::start_node(config, acceptor).await?,
+        None => start_single_node(config).await?,
+    };
+    let keyring = open_keyring(config, &started).await;
+    create_initial_buckets(&started).await;
+    Ok((started, keyring))
+}
+
+type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
+
+/// What clients meet: the admin API, probes, metrics, and S3. Its second part is to follow the settings.
+fn build_service(
+    config: &Config,
+    started: &StartedNode,
+    node: &Arc<LocalNode>,
+    metrics: Arc<Metrics>,
+    rate: watch::Sender<MaintenanceConfig>,
+) -> (
+    RequestLogger<Arc<Reloadable<ApiStack>>>,
+    Arc<Reloadable<ApiStack>>,
+) {
+    let backend = ClusterAdmin::new(config, node, started.cluster_handle.as_ref());
+    let backend: Arc<dyn Deployment> = Arc::new(backend);
+    let usage = node.usage.clone();
+    let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
+    let (slots, quotas) = (default_slots(memory_max()), Arc::new(quotas));
+    let sinks = Arc::clone(&node.sources.sinks);
+    let node = Arc::clone(node);
+    let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
+        rate.send_replace(config.maintenance);
+        node.cluster_state.set_limits(config.state_limits);
+        for pool in &config.pools {
+            if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
+                node.store.set_classes(set.id.0, pool.classes);
+            }
+        }
+        if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
+            tracing::error!(%error, "a webhook is told nothing by this node");
+        }
+        let mut tasks = JoinSet::new();
+        let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
+        let admin = admin_api::AdminHandler::new(
+            Arc::clone(&node.iam),
+            Arc::clone(&node.cluster_state),
+            Arc::clone(&backend),
+            Arc::clone(&node.keyring),
+            ldap.clone(),
+        );
+        let sts = StsHandler::new(
+            Arc::clone(&node.iam),
+            Arc::clone(&node.cluster_state),
+            config.limits.session_duration,
+            identity_providers(&config.identity, ldap),
+        );
+        let s3 = S3Service::new(
+            s3_api::S3Handler::new(s3_api::S3HandlerConfig {
+                store: Arc::clone(&node.store),
+                cluster_state: Arc::clone(&node.cluster_state),
+                iam: Arc::clone(&node.iam),
+                keyring: Arc::clone(&node.keyring),
+                encryption: config.keys.default_encryption.clone(),
+                region: config.region.clone(),
+                domains: Domains::new(config.domains.iter().map(String::as_str)),
+                body_idle_timeout: config.limits.idle_timeout,
+                quotas: Arc::clone(&quotas),
+            }),
+            Arc::clone(&metrics),
+            slots,
+            &config.limits,
+            node.control.frozen(),
+        );
+        let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
+        let service = Router::new(node, metrics, config.metrics, s3);
+        let inner = AdminRouter::new(admin, sts, service, tasks);
+        let origins = config.cors_origins.clone();
+        Cors { origins, inner }
+    });
+    let observed = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
+    (observed, reloadable)
+}
+
+/// The directory that knows more users, which is asked about them as long as `watches` live.
+fn start_ldap(
+    providers: &IdentityConfig,
+    cluster_state: &Arc<ClusterState>,
+    tasks: &mut JoinSet<()>,
+) -> Option<Arc<LdapProvider>> {
+    let ldap = providers.ldap.clone()?;
+    let tls = tls::client_config(&providers.ca_paths);
+    let ldap = Arc::new(LdapProvider::new(ldap, tls));
+    tasks.spawn(Arc::clone(&ldap).run_sync(Arc::clone(cluster_state)));
+    Some(ldap)
+}
+
+/// Who else says who somebody is, beside a directory.
+fn identity_providers(
+    providers: &IdentityConfig,
+    ldap: Option<Arc<LdapProvider>>,
+) -> IdentityProviders {
+    let certificates = !providers.client_ca_paths.is_empty();
+    if providers.oidc.is_empty() && providers.plugin.is_none() {
+        return IdentityProviders {
+            ldap,
+            certificates,
+            ..IdentityProviders::default()
+        };
+    }
+    let tls = tls::client_config(&providers.ca_paths);
+    let openid = providers.oidc.iter();
+    let openid = openid.map(|provider| OidcProvider::new(provider.clone(), tls.clone()));
+    let plugin = providers.plugin.clone();
+    IdentityProviders {
+        oidc: openid.collect(),
+        ldap,
+        plugin: plugin.map(|plugin| IdentityPlugin::new(plugin, tls)),
+        certificates,
+    }
+}
+
+/// How long the drives may take to write out what only their logs hold.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What goes on whether or not anybody asks for it.
+struct BackgroundTasks {
+    maintenance: Maintenance,
+    /// Drives that come back, and keys that move.
+    tasks: JoinSet<()>,
+    usage: watch::Receiver<UsageSnapshot>,
+    keyring: Arc<Keyring>,
+}
+
+impl BackgroundTasks {
+    /// Begins to heal, to recount and to scrub, lets drives vote that are rebuilt, and takes back those
+    /// that were away.
+    fn start(
+        config: &Config,
+        rate_limits: &MaintenanceConfigWatch,
+        metrics: &Metrics,
+        started: &mut StartedNode,
+        keyring: Arc<Keyring>,
+        control: &Arc<ServiceControl>,
+    ) -> Self {
+        let follower = started.follower.take();
+        let StartedNode {
+            topology,
+            cluster_state,
+            store,
+            cluster_handle,
+            ..
+        } = started;
+        let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
+        let conditions = ClusterConditions::new(cluster_handle.as_ref(), &metrics.demand);
+        let maintenance =
+            Maintenance::start_with_environment(Arc::clone(store), rate_limits.clone(), conditions);
+        tokio::spawn(rebuild::run(
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+            Arc::clone(maintenance.stats()),
+            admin_client.clone(),
+            maintenance.up_to_date_drives(),
+        ));
+        let mut tasks = reattach::spawn_probes(&Arc::new(DriveMonitor {
+            topology: Arc::clone(topology),
+            cluster_state: Arc::clone(cluster_state),
+            store: Arc::clone(store),
+            close_lock: Mutex::default(),
+            control: Arc::clone(control),
+        }));
+        tasks.spawn(degraded::restart_when_recovered(
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(control),
+        ));
+        if let Some(follower) = follower {
+            let (cluster_state, store) = (Arc::clone(cluster_state), Arc::clone(store));
+            tasks.spawn(follower.run(cluster_state, store, watch::Sender::new(0)));
+        }
+        let drives = drive_status_source(topology, cluster_handle.as_ref());
+        let (topology, cluster_state, store) = (
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+        );
+        let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
+        let (usage_store, usage_state) = (Arc::clone(&store), Arc::clone(&cluster_state));
+        if let Some(client) = admin_client.clone() {
+            tasks.spawn(bucket_usage::follow_leader(
+                Arc::clone(&usage_state),
+                client,
+                usage_tx.clone(),
+            ));
+        }
+        tasks.spawn(bucket_usage::run_scanner(
+            usage_state,
+            usage_store,
+            rate_limits.clone(),
+            usage_tx,
+        ));
+        let components = (&cluster_state, &store, admin_client);
+        spawn_key_tasks((config, &keyring), components, rate_limits, &mut tasks);
+        let used = keyring.watch_used_keys();
+        tasks.spawn(maintain_bootstrap_files(
+            Arc::clone(&topology),
+            Arc::clone(&cluster_state),
+            used,
+        ));
+        tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
+            &cluster_state,
+        )));
+        let stats = Arc::clone(maintenance.stats());
+        tasks.spawn(maintenance::renew_leases(
+            Arc::clone(&cluster_state),
+            Arc::clone(&store),
+            stats,
+        ));
+        tasks.spawn(rebalance::run(
+            topology,
+            cluster_state,
+            store,
+            drives,
+            usage.clone(),
+        ));
+        Self {
+            maintenance,
+            tasks,
+            usage,
+            keyring,
+        }
+    }
+
+    async fn stop(mut self, started: &StartedNode) {
+        self.tasks.shutdown().await;
+        let used = self.keyring.watch_used_keys().borrow().clone();
+        flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
+        self.maintenance.stop().await;
+    }
+}
+
+/// Leaves the other nodes, stops the ledger and writes out what only the drives' logs hold.
+async fn close(started: StartedNode) {
+    started.store.flush_watermarks();
+    if let Some(cluster_handle) = started.cluster_handle {
+        cluster_handle.shutdown().await;
+    }
+    let (cluster_state, topology) = (&started.cluster_state, &started.topology);
+    let drives = async {
+        cluster_state.close().await;
+        topology.close().await;
+    };
+    if timeout(CLOSE_TIMEOUT, drives).await.is_err() {
+        tracing::warn!("a drive was not closed; its log is replayed at the next start");
+        // To drop a drive is to wait for its threads, and one of them hangs: the process ends
+        // without it.
+        std::mem::forget(Arc::clone(topology));
+    }
+}
+
+/// How clients are told to connect.
+fn client_transport(certificates: Option<&Certificates>) -> ClientTransport {
+    match certificates.map(Certificates::generated_ca_path) {
+        None => ClientTransport::Http,
+        Some(None) => ClientTransport::Https,
+        Some(Some(path)) => ClientTransport::GeneratedCa(path),
+    }
+}
+
+/// Prints the banner, warns of plain HTTP, and tells a service manager that waits for it that the start is done.
+fn announce(
+    config: &Config,
+    transport: ClientTransport,
+    node: &LocalNode,
+    generated_root: Option<Credential>,
+    interfaces: Vec<IpAddr>,
+) -> io::Result<()> {
+    let warnings = [
+        transport_warning(&transport),
+        fault_tolerance::layout_warning(node),
+    ];
+    for warning in warnings.into_iter().flatten() {
+        tracing::warn!("{warning}");
+    }
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "the service manager was not told that this node is ready");
+    }
+    let sets = &node.topology.sets;
+    let root = node.cluster_state.view().root.clone();
+    let info = BannerInfo {
+        release_build: env!("BUILD_PROFILE") == "release",
+        listening: node.listening.clone(),
+        interfaces,
+        transport,
+        root_user: root.map_or_else(String::new, |root| root.access_key),
+        new_password: generated_root.map(|generated_root| Secret::new(generated_root.secret_key)),
+        drives: (
+            node.topology
+                .handles()
+                .filter(|handle| is_online(handle))
+                .count(),
+            node.topology.handles().count(),
+        ),
+        sets: sets.len(),
+        pools: node.topology.pools().len(),
+        tolerance: fault_tolerance::nominal(node),
+        secret_location: node.topology.secret_location.backup_advice(),
+        root_disabled: config.trust.root_disabled,
+    };
+    io::stdout().write_all(render(config.output.banner, &info).as_bytes())?;
+    // Fixtures of MinIO's container wait for these very letters in its log.
+    tracing::info!("S3 API: ready");
+    Ok(())
+}
+
+/// Below so many open files the log says so: clients may have to wait for a connection.
+const LOW_FILE_LIMIT: u64 = 4096;
+
+/// Lets this process open as many files as it may: each connection and each drive takes some.
+fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, "the limit of open files stays as it is");
+    }
+    if let Some(files) = limit.maximum.filter(|files| *files < LOW_FILE_LIMIT) {
+        tracing::warn!(
+            files,
+            "few files may be open at once, and half as many connections"
+        );
+    }
+}
+
+/// The addresses of this machine that others may use.
+pub(crate) fn interfaces() -> Vec<IpAddr> {
+    let found = if_addrs::get_if_addrs().unwrap_or_default();
+    let mut addresses: Vec<IpAddr> = found
+        .into_iter()
+        .filter(|interface| !interface.is_link_local())
+        .map(|interface| interface.ip())
+        .collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}

@@ -1,0 +1,159 @@
+//! What a node does below requests, for traces: its drives' work, and heal's.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use admin_api::TraceKind;
+use bytes::Bytes;
+use cluster_state::{ClusterState, State};
+use drive::{DriveFuture, ShardRead, ShardReader};
+use s3_types::iso8601;
+use serde_json::{Value, json};
+use store::{HealEvent, Store};
+use types::Timestamp;
+
+use crate::broadcast::Broadcaster;
+use crate::cluster::clock_ms;
+use crate::discovery::Topology;
+
+/// Something that a node did.
+pub(crate) struct TraceEvent {
+    pub(crate) kind: TraceKind,
+    pub(crate) name: &'static str,
+    pub(crate) path: String,
+    pub(crate) time: Timestamp,
+    pub(crate) duration: Duration,
+    /// What there is to say of it, or why it failed.
+    pub(crate) outcome: Result<String, String>,
+}
+
+/// Whoever listens to them.
+pub(crate) type TraceChannel = Arc<Broadcaster<Arc<TraceEvent>>>;
+
+impl TraceEvent {
+    /// As clients of MinIO's traces read it.
+    pub(crate) fn to_trace(&self, node: &str) -> Value {
+        json!({
+            "type": self.kind as u64,
+            "nodename": node,
+            "funcname": self.name,
+            "time": iso8601(self.time),
+            "path": self.path,
+            "dur": u64::try_from(self.duration.as_nanos()).ok(),
+            "msg": self.outcome.as_ref().ok(),
+            "error": self.outcome.as_ref().err(),
+        })
+    }
+
+    fn from_heal(visit: &HealEvent<'_>, state: &State) -> Self {
+        let is_healthy = visit
+            .result
+            .as_ref()
+            .is_ok_and(|it| it.clean && it.repaired == 0);
+        let bucket = state.buckets.by_id(visit.record_key.bucket());
+        let key = String::from_utf8_lossy(visit.record_key.key());
+        Self {
+            kind: if is_healthy {
+                TraceKind::Scanner
+            } else {
+                TraceKind::Healing
+            },
+            name: if is_healthy {
+                "scanner.ScanObject"
+            } else {
+                "heal.Object"
+            },
+            path: format!("{}/{key}", bucket.map_or("", |(name, _)| name)),
+            time: Timestamp::from_millis(clock_ms()),
+            duration: visit.duration,
+            outcome: match visit.result {
+                Ok(it) if it.lost > 0 => {
+                    Err(format!("{} of {} versions are lost", it.lost, it.versions))
+                }
+                Ok(it) if it.undecidable > 0 => {
+                    Err(format!("{} versions are undecidable", it.undecidable))
+                }
+                Ok(it) => Ok(format!(
+                    "{} of {} versions whole, {} copies written",
+                    it.healthy, it.versions, it.repaired
+                )),
+                Err(error) => Err(error.to_string()),
+            },
+        }
+    }
+}
+
+/// Has this node's drives tell their steps, and its heal: each to its own listeners, since drives would drown the other.
+pub(crate) fn install(
+    topology: &Topology,
+    store: &Store,
+    cluster_state: &Arc<ClusterState>,
+) -> [TraceChannel; 2] {
+    let (drives, heals): (TraceChannel, TraceChannel) = (Broadcaster::new(), Broadcaster::new());
+    for handle in topology.local_handles() {
+        handle.tracer.get_or_init(|| DriveTracer {
+            events: Arc::clone(&drives),
+            drive: handle.path().display().to_string(),
+        });
+    }
+    let (events, cluster_state) = (Arc::clone(&heals), Arc::clone(cluster_state));
+    store.counters().set_heal_observer(move |visit| {
+        if events.has_subscribers() {
+            events.publish(Arc::new(TraceEvent::from_heal(
+                visit,
+                &cluster_state.view(),
+            )));
+        }
+    });
+    [drives, heals]
+}
+
+/// Tells of the requests to one drive.
+#[derive(Clone)]
+pub(crate) struct DriveTracer {
+    events: TraceChannel,
+    drive: String,
+}
+
+impl DriveTracer {
+    /// Whether anybody listens.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.events.has_subscribers()
+    }
+
+    /// The same answer, which is told when it comes. The request was made at `began`.
+    pub(crate) fn trace<T: 'static>(
+        &self,
+        name: &'static str,
+        started: Instant,
+        reply: DriveFuture<T>,
+    ) -> DriveFuture<T> {
+        let (Self { events, drive }, time) = (self.clone(), Timestamp::from_millis(clock_ms()));
+        Box::pin(async move {
+            let response = reply.await;
+            let outcome = response
+                .as_ref()
+                .map(|_| String::new())
+                .map_err(ToString::to_string);
+            events.publish(Arc::new(TraceEvent {
+                kind: TraceKind::Storage,
+                name,
+                path: drive,
+                time,
+                duration: started.elapsed(),
+                outcome,
+            }));
+            response
+        })
+    }
+}
+
+/// Reads shards, and tells.
+pub(crate) struct TracedReader(pub(crate) DriveTracer, pub(crate) Box<dyn ShardReader>);
+
+impl ShardReader for TracedReader {
+    fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
+        self.0
+            .trace("storage.ReadShard", Instant::now(), self.1.read(read))
+    }
+}

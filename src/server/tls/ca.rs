@@ -1,0 +1,91 @@
+//! A certificate authority in a directory: that of `--tls auto`, or of `sarsen certs ca`.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+
+use crate::config::Secret;
+use crate::tls::Error;
+use crate::tls::details::Purpose;
+use crate::tls::files::{CertPair, FileMode, write_atomic};
+
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
+/// Clocks of clients may be behind by this much.
+const BACKDATED: Duration = DAY;
+const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
+
+/// Signs certificates.
+pub(super) struct CertificateAuthority(Issuer<'static, KeyPair>);
+
+impl CertificateAuthority {
+    /// Where it is kept. The certificate is what clients are to trust.
+    pub(super) fn files(directory: &Path) -> CertPair {
+        CertPair {
+            certificate: directory.join("sarsen-ca.crt"),
+            private_key: directory.join("sarsen-ca.key"),
+        }
+    }
+
+    /// Makes a new one, in place of any that is there.
+    pub(super) fn create(directory: &Path, now: SystemTime) -> Result<Self, Error> {
+        let (files, key) = (Self::files(directory), KeyPair::generate()?);
+        let mut params = ca_params(&key);
+        params.not_before = (now - BACKDATED).into();
+        params.not_after = (now + CA_VALIDITY).into();
+        let certificate = params.self_signed(&key)?;
+        write_atomic(&files.private_key, key.serialize_pem(), FileMode::Private)?;
+        write_atomic(&files.certificate, certificate.pem(), FileMode::Public)?;
+        Ok(Self(Issuer::new(params, key)))
+    }
+
+    pub(super) fn open(directory: &Path, password: Option<&Secret>) -> Result<Self, Error> {
+        let key = Self::files(directory).key_pair(password)?;
+        Ok(Self(Issuer::new(ca_params(&key), key)))
+    }
+
+    /// A certificate for `key`, as PEM.
+    pub(super) fn sign(
+        &self,
+        key: &KeyPair,
+        purpose: &Purpose,
+        now: SystemTime,
+        validity: Duration,
+    ) -> Result<String, Error> {
+        let (names, name, usage) = match purpose {
+            Purpose::Server(names) => (
+                names.clone(),
+                "Sarsen server",
+                ExtendedKeyUsagePurpose::ServerAuth,
+            ),
+            Purpose::Client(name) => (Vec::new(), &**name, ExtendedKeyUsagePurpose::ClientAuth),
+        };
+        let mut params = CertificateParams::new(names)?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        // By default it follows from the key, and would repeat at a renewal.
+        let serial =
+            getrandom::u64().map_err(|_| Error::Setup(rustls::Error::FailedToGetRandomBytes));
+        params.serial_number = Some(serial?.into());
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![usage];
+        params.not_before = (now - BACKDATED).into();
+        params.not_after = (now + validity).into();
+        Ok(params.signed_by(key, &self.0)?.pem())
+    }
+}
+
+/// Everything about the authority but its dates follows from its key.
+fn ca_params(key: &KeyPair) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    let id = params.key_identifier(key).into_iter().take(8);
+    let id: String = id.map(|byte| format!("{byte:02x}")).collect();
+    let name = format!("Sarsen authority {id}");
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}

@@ -1,0 +1,416 @@
+//! A walk over everything that is stored: recount and scrub.
+//!
+//! A recount looks at the rows of every register on all drives. Where all hold the same, nothing
+//! is asked further, but for a [`Sample`] of files; everything else is healed. When all drives were heard to the
+//! end, drives are told from which epoch on there is anything to settle: what is older is whole everywhere.
+//!
+//! All that is said of the slots that this process holds. Registers of others are passed by: their
+//! holders walk, too.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use drive::{KeySpace, RecordKey, WatermarkUpdate};
+use futures_util::future::{BoxFuture, join_all};
+use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
+use types::{DataLocation, DeploymentId, Epoch, RecordHeader, RecordKind, Slot};
+
+use crate::admission::raise_fences;
+use crate::error::Error;
+use crate::heal::{HealDepth, HealMode, KeyHealReport, heal};
+use crate::leaseholder::Lease;
+use crate::location::locate_record;
+use crate::sample::FileSampler;
+use crate::scan_coverage::{DriveCoverage, ScanCoverage};
+use crate::set::{ErasureSet, QuorumRole};
+use crate::slots::SlotMask;
+use crate::union_scan::{DriveContent, KeyReplicas, UnionScan};
+
+/// Registers that are looked at in one step while all drives agree.
+const MAX_KEYS_PER_STEP: usize = 512;
+/// Registers that are healed side by side: their commits share the drives' batches.
+const HEAL_CONCURRENCY: usize = 16;
+
+/// What a walk has found so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ScanStats {
+    /// Registers seen, of slots that this process holds.
+    pub keys: u64,
+    /// Those of them that were looked at on all drives, because drives differ or shards are read.
+    pub examined: u64,
+    /// Copies written again.
+    pub repaired: u64,
+    /// Tombstones collected.
+    pub collected: u64,
+    /// Void and replaced rows taken away.
+    pub discarded: u64,
+    /// Versions with fewer good shards than needed, even if all offline drives return.
+    pub lost: u64,
+    /// Interrupted writes whose outcome depends on offline drives.
+    pub undecidable: u64,
+    /// Registers that are not whole on all drives after all, the lost ones among them.
+    pub unhealed: u64,
+    /// Whether the walk began at the beginning, came to the end, and heard all drives throughout.
+    pub complete: bool,
+}
+
+impl ScanStats {
+    /// Whether everything is whole: counted to the end, and nothing was found to repair. A walk
+    /// that repaired something is followed by another one before anybody says "healed".
+    pub fn is_healed(&self) -> bool {
+        self.complete && self.repaired == 0 && self.unhealed == 0
+    }
+
+    fn add_report(&mut self, report: &KeyHealReport) {
+        self.repaired += report.repaired;
+        self.collected += report.collected;
+        self.discarded += report.discarded;
+        self.lost += report.lost;
+        self.undecidable += report.undecidable;
+        self.unhealed += u64::from(!report.clean);
+    }
+}
+
+/// A drive's place among all sets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VerifiedDrive {
+    /// The set, from 0.
+    pub set: usize,
+    /// The place in the set, from 0.
+    pub drive_index: usize,
+    /// The set's membership index that the walk began with: what it found is true of the drives that
+    /// were admitted by then.
+    pub membership: Epoch,
+}
+
+/// A walk over all sets.
+pub struct HealScan {
+    deployment: DeploymentId,
+    sets: Vec<Arc<ErasureSet>>,
+    depth: HealDepth,
+    /// The set at hand.
+    set: usize,
+    progress: Option<SetProgress>,
+    stats: ScanStats,
+    keys_visited: u64,
+    verified_drives: Vec<VerifiedDrive>,
+    coverage: Arc<ScanCoverage>,
+    /// Whether all went well so far.
+    gapless: bool,
+    /// The sets that must be heard to the end: in the others nothing can be.
+    required_sets: HashSet<usize>,
+    start_key: Vec<u8>,
+}
+
+/// The walk over one set.
+struct SetProgress {
+    union: UnionScan,
+    /// The leases under which the walk began, and the drives that refuse what is older.
+    leases: Vec<(Lease, DriveMask)>,
+    membership: Epoch,
+    /// The drives that are not known to hold everything seen so far.
+    stale: DriveMask,
+    /// Slots with registers that are not clean.
+    unclean: HashSet<Slot>,
+    /// The files that are looked for, unless all are.
+    sample: Option<FileSampler>,
+    from_start: bool,
+}
+
+impl SetProgress {
+    /// Whether to look for the files of a register, though its rows agree.
+    fn should_check_files(&mut self, set: &ErasureSet, replicas: &KeyReplicas) -> bool {
+        if !replicas
+            .headers()
+            .any(|header| header.location == DataLocation::File)
+        {
+            return false;
+        }
+        match &mut self.sample {
+            Some(sample) if !set.full_file_check.is_requested() => {
+                // Nothing is called healed while a drive is away.
+                !replicas.by_drive.contains(&DriveContent::Offline) && sample.sample_next()
+            }
+            _ => true,
+        }
+    }
+}
+
+impl HealScan {
+    /// A walk from the beginning, or from a [`Walk::position`] of an earlier one. It is complete if the sets
+    /// were heard to the end that are needed, by their numbers.
+    pub(crate) fn new(
+        deployment: DeploymentId,
+        (sets, required_sets): (&[Arc<ErasureSet>], HashSet<usize>),
+        coverage: &Arc<ScanCoverage>,
+        depth: HealDepth,
+        position: Option<&[u8]>,
+    ) -> Self {
+        let split = position.and_then(|position| position.split_first_chunk::<2>());
+        let (set, start_key) = match split {
+            Some((set, start_key)) => (usize::from(u16::from_be_bytes(*set)), start_key.to_vec()),
+            None => (0, Vec::new()),
+        };
+        Self {
+            deployment,
+            sets: sets.to_vec(),
+            depth,
+            set,
+            progress: None,
+            stats: ScanStats::default(),
+            keys_visited: 0,
+            verified_drives: Vec::new(),
+            coverage: Arc::clone(coverage),
+            gapless: set == 0 && start_key.is_empty(),
+            required_sets,
+            start_key,
+        }
+    }
+
+    /// What was found so far.
+    pub fn stats(&self) -> ScanStats {
+        self.stats
+    }
+
+    /// How many registers it came by, whoever holds their slots.
+    pub fn keys_visited(&self) -> u64 {
+        self.keys_visited
+    }
+
+    /// The drives that hold everything a read quorum knows of: after a recount from the beginning,
+    /// one that joins may vote (commit rule 10). What cannot be decided, or not be put on a
+    /// drive, keeps it out. Only a process that holds all slots can say so alone: what several found
+    /// together, [`Store::sound`](crate::Store::sound) tells.
+    pub fn verified_drives(&self) -> &[VerifiedDrive] {
+        &self.verified_drives
+    }
+
+    /// Where to go on after a restart; opaque.
+    pub fn position(&self) -> Vec<u8> {
+        let set = u16::try_from(self.set).unwrap_or(u16::MAX).to_be_bytes();
+        let key = self
+            .progress
+            .as_ref()
+            .map_or(self.start_key.as_slice(), |progress| {
+                progress.union.position()
+            });
+        [set.as_slice(), key].concat()
+    }
+
+    /// Looks at a few more registers. `false` at the end.
+    pub fn step(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(set) = self.sets.get(self.set).cloned() else {
+                self.stats.complete = self.gapless;
+                return false;
+            };
+            let mut progress = match self.progress.take() {
+                Some(progress) => progress,
+                None => self.start_set(&set).await,
+            };
+            let mut suspects = Vec::new();
+            let mut ended = false;
+            for _ in 0..MAX_KEYS_PER_STEP {
+                let Some(replicas) = progress.union.next().await else {
+                    ended = true;
+                    break;
+                };
+                self.keys_visited += 1;
+                let parsed = self.parse_key(&replicas.record_key);
+                let slot = parsed.as_ref().map(|(_, slot)| *slot);
+                if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) {
+                    continue;
+                }
+                self.stats.keys += 1;
+                if self.needs_heal(&set, &replicas, slot)
+                    || progress.should_check_files(&set, &replicas)
+                {
+                    suspects.push(parsed);
+                }
+                if suspects.len() == HEAL_CONCURRENCY {
+                    break;
+                }
+            }
+            let heals = suspects
+                .iter()
+                .map(|parsed| self.heal_key(&set, parsed.as_ref()));
+            for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&suspects) {
+                self.stats.examined += 1;
+                match report {
+                    // Its holder by now looks at it.
+                    Err(_) if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
+                    Ok(report) => {
+                        self.stats.add_report(&report);
+                        progress.stale = progress.stale.union(report.stale);
+                        if !report.clean {
+                            progress.unclean.extend(slot);
+                        }
+                    }
+                    Err(error) => {
+                        let object = parsed.as_ref().map(|(it, _)| set.object_name(it));
+                        tracing::warn!(object, %error, "a key could not be healed");
+                        progress.stale = DriveMask::all(set.len());
+                        self.stats.unhealed += 1;
+                        progress.unclean.extend(slot);
+                    }
+                }
+                self.gapless &= slot.is_some();
+            }
+            if ended {
+                self.finish_set(&set, &progress);
+            } else {
+                self.progress = Some(progress);
+            }
+            true
+        })
+    }
+
+    async fn start_set(&mut self, set: &Arc<ErasureSet>) -> SetProgress {
+        let start_key = std::mem::take(&mut self.start_key);
+        let from_start = start_key.is_empty();
+        let membership = set.leaseholder.membership();
+        let leases = match self.depth {
+            HealDepth::Records => raise_fences(set, set.leaseholder.leases()).await,
+            HealDepth::Shards => Vec::new(),
+        };
+        let check_all_files = self.depth == HealDepth::Shards
+            || set.full_file_check.take_due(set.offline_count() == 0);
+        SetProgress {
+            union: UnionScan::new(set, start_key),
+            leases,
+            membership,
+            stale: DriveMask::NONE,
+            unclean: HashSet::new(),
+            sample: (!check_all_files).then(FileSampler::default),
+            from_start,
+        }
+    }
+
+    /// The end of a set: what was found whole is settled.
+    fn finish_set(&mut self, set: &Arc<ErasureSet>, progress: &SetProgress) {
+        let is_complete = progress.union.is_complete() && progress.from_start;
+        self.gapless &= is_complete || !self.required_sets.contains(&self.set);
+        self.set += 1;
+        let is_current = |(lease, _): &&(Lease, DriveMask)| {
+            set.leaseholder.lease(lease.fence.slot) == Ok(*lease)
+        };
+        if progress.from_start && self.depth == HealDepth::Records {
+            let slots = progress.leases.iter().filter(is_current);
+            let slots = slots.map(|(lease, _)| lease.fence.slot).collect();
+            self.record_verified_drives(set, progress, slots);
+            let leases_unchanged =
+                !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
+            if progress.sample.is_none() && !(is_complete && leases_unchanged) {
+                set.full_file_check.mark_unfinished();
+            }
+        }
+        if !is_complete || self.depth != HealDepth::Records {
+            return;
+        }
+        // Most of what was fragile is whole by now, also in slots that have moved on: no probe is to wait for a look at it.
+        set.prioritize_heal(|_| true);
+        let all = DriveMask::all(set.len());
+        let clean = progress.leases.iter().filter(is_current);
+        let clean = clean.filter(|(lease, raised)| {
+            *raised == all && !progress.unclean.contains(&lease.fence.slot)
+        });
+        let floor = |(lease, _): &(Lease, DriveMask)| {
+            set.leaseholder.mark_verified(*lease);
+            (lease.fence.slot, lease.epoch)
+        };
+        let floors: Vec<_> = clean.map(floor).collect();
+        if floors.is_empty() {
+            return;
+        }
+        let watermarks = WatermarkUpdate {
+            watermarks: Vec::new(),
+            floors,
+            peer_positions: set.log_positions(),
+        };
+        for drive in &set.drives {
+            drive.mark_committed(watermarks.clone());
+        }
+    }
+
+    /// Notes the drives that hold everything of these slots, if enough that vote were heard to the end.
+    fn record_verified_drives(
+        &mut self,
+        set: &ErasureSet,
+        progress: &SetProgress,
+        slots: SlotMask,
+    ) {
+        let raised = progress.leases.iter().map(|(_, raised)| *raised);
+        let responsive = raised.fold(progress.union.responsive_drives(), DriveMask::intersection);
+        let is_voting = |drive_index: &usize| set.quorum_role(*drive_index) == QuorumRole::Voting;
+        let voters = responsive
+            .intersection(progress.union.fully_scanned_drives())
+            .iter()
+            .filter(is_voting);
+        let verified = match voters.count() >= set.standard.read_quorum() {
+            true => responsive.without(progress.stale),
+            false => DriveMask::NONE,
+        };
+        let number = self.set - 1;
+        let drive = |drive_index| VerifiedDrive {
+            set: number,
+            drive_index,
+            membership: progress.membership,
+        };
+        if slots.is_all() {
+            self.verified_drives.extend(verified.iter().map(drive));
+        }
+        let entries = verified
+            .iter()
+            .map(drive)
+            .map(|drive| DriveCoverage { drive, slots });
+        self.coverage.replace(&self.sets, number, entries.collect());
+    }
+
+    /// Whether a register needs a look of all drives at once.
+    fn needs_heal(&self, set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+        let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
+        if self.depth == HealDepth::Shards || !replicas.is_consistent() || is_listed() {
+            return true;
+        }
+        // Its upload may be over.
+        let space = replicas.record_key.get(RecordKey::PREFIX_LEN - 1);
+        if space == Some(&KeySpace::Parts.code()) {
+            return true;
+        }
+        // A drive takes such a row whether or not it has all of the parts.
+        if replicas
+            .headers()
+            .any(|header| header.location == DataLocation::Parts)
+        {
+            return true;
+        }
+        let mut tombstones = replicas
+            .headers()
+            .filter(|header| header.kind == RecordKind::Tombstone);
+        let lease = slot.and_then(|slot| set.leaseholder.lease(slot).ok());
+        let due = |lease: Lease, header: &RecordHeader| {
+            header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
+        };
+        tombstones.any(|header| lease.is_none_or(|lease| due(lease, header)))
+    }
+
+    async fn heal_key(
+        &self,
+        set: &Arc<ErasureSet>,
+        parsed: Option<&(Arc<RecordKey>, Slot)>,
+    ) -> (Option<Slot>, Result<KeyHealReport, Error>) {
+        let Some((record_key, slot)) = parsed else {
+            return (None, Err(Error::Damaged));
+        };
+        (
+            Some(*slot),
+            heal(set, record_key, *slot, self.depth, HealMode::Repair).await,
+        )
+    }
+
+    fn parse_key(&self, record_key: &[u8]) -> Option<(Arc<RecordKey>, Slot)> {
+        let record_key = RecordKey::from_bytes(record_key)?;
+        let (_, _, location) = locate_record(self.deployment, &record_key)?;
+        Some((Arc::new(record_key), location.slot))
+    }
+}

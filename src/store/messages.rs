@@ -1,0 +1,356 @@
+//! Errands: work that only the holder of a key's slot may do, as data that travels to it, and what
+//! comes of it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drive::{RecordKey, VersionSelector};
+use quorum::DriveMask;
+use types::{
+    BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, StorageClass, Timestamp, VersionId,
+};
+
+use crate::block::EncodedBlock;
+use crate::complete::CompleteParams;
+use crate::damage::{DamagedVersion, Resolution};
+use crate::delete::{DeleteOutput, DeleteParams};
+use crate::error::Error;
+use crate::heal::{HealDepth, KeyHealReport};
+use crate::heal_scan::VerifiedDrive;
+use crate::metadata::{Checksum, Extent, ObjectMetadata};
+use crate::metadata_update::MetadataUpdate;
+use crate::parts::Part;
+use crate::preconditions::Preconditions;
+use crate::put::{INLINE_MAX, PutOutput, StagedData, Versioning, WriteParams};
+use crate::scan_coverage::DriveCoverage;
+use crate::slots::SlotMask;
+use crate::upload::NewUpload;
+use crate::wire::{DecodeError, Reader, Wire, fields, variants};
+
+/// What one process asks of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ForwardedRequest {
+    /// Something to be done to a register by the holder of its slot.
+    KeyOp {
+        /// The set that the sender means, in words that all processes know: who finds the key elsewhere does nothing.
+        set: usize,
+        record_key: Arc<RecordKey>,
+        op: KeyOp,
+    },
+    /// To wait until no write into the bucket is under way.
+    Drain(BucketId),
+    /// To tell what recounts found.
+    GetScanCoverage,
+    /// List the objects that heal could not repair, starting at this index key.
+    ListSuspects(Bytes),
+}
+
+/// What only a holder may do to a register.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KeyOp {
+    /// Order an object's version, and commit it.
+    Put(Box<StagedVersion>),
+    /// Delete an object or a version of it.
+    Delete(DeleteParams),
+    /// Change what a version says of itself.
+    UpdateMetadata(Option<VersionId>, MetadataUpdate),
+    /// Begin an upload that is to become this object.
+    CreateUpload(Box<NewUpload>),
+    /// Order a part of this upload.
+    PutPart(Box<StagedVersion>),
+    /// Complete this upload.
+    CompleteUpload(Box<CompleteParams>),
+    /// Say what became of this upload: the version with that tag.
+    FindCompleted(Etag, Timestamp),
+    /// Give this upload up.
+    AbortUpload(Timestamp),
+    /// Decide what is current, or a version (rule 5).
+    ReadVersion(VersionSelector),
+    /// Decide the whole history.
+    ReadHistory,
+    /// Heal it.
+    Heal(HealDepth),
+    /// Say what heal would find.
+    HealDryRun(HealDepth),
+    /// List its damaged versions.
+    FindDamage(HealDepth),
+    /// Revert or delete a damaged version.
+    ResolveDamage(Box<Resolution>),
+}
+
+/// A version whose bytes are safe on drives, or ride along, and that has no order yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StagedVersion {
+    versioning: Versioning,
+    preconditions: Preconditions,
+    etag: Etag,
+    class: StorageClass,
+    now: Timestamp,
+    metadata: ObjectMetadata,
+    data_location: DataLocation,
+    /// The places that have staged its shard file.
+    ready: DriveMask,
+    /// The frames of an inline object, one after another.
+    frames: Option<Bytes>,
+}
+
+/// What comes of an errand.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ForwardedResponse {
+    Done,
+    Written(PutOutput),
+    Deleted(DeleteOutput),
+    Version(VersionId),
+    Upload(SequenceNumber),
+    Current(Option<RecordHeader>),
+    History(Vec<RecordHeader>),
+    Healed(KeyHealReport),
+    /// No older holder of these slots can commit any more, and nobody writes into the bucket.
+    Drained(SlotMask),
+    ScanCoverage(Vec<DriveCoverage>),
+    Suspects(Vec<Arc<RecordKey>>),
+    Damage(Vec<DamagedVersion>),
+}
+
+impl KeyOp {
+    /// Whether it asks for what one set has of a register, and not for the key wherever it is.
+    pub(crate) fn targets_specific_set(&self) -> bool {
+        matches!(
+            self,
+            Self::ReadVersion(_)
+                | Self::ReadHistory
+                | Self::Heal(_)
+                | Self::HealDryRun(_)
+                | Self::FindDamage(_)
+        )
+    }
+
+    /// Whether it can be done in no other set than the one that its sender meant.
+    pub(crate) fn has_staged_files(&self) -> bool {
+        matches!(self, Self::Put(staged) | Self::PutPart(staged) if staged.has_staged_files())
+    }
+
+    /// Whether it may put something into a bucket, be it a delete marker.
+    pub(crate) fn may_add_data(&self) -> bool {
+        match self {
+            Self::Put(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CompleteUpload(_) => {
+                true
+            }
+            Self::Delete(_) | Self::ResolveDamage(_) => true,
+            Self::FindDamage(_) => false,
+            Self::UpdateMetadata(..) | Self::FindCompleted(..) | Self::AbortUpload(_) => false,
+            Self::ReadVersion(_) | Self::ReadHistory | Self::Heal(_) | Self::HealDryRun(_) => false,
+        }
+    }
+}
+
+impl StagedVersion {
+    pub(crate) fn new(change: &WriteParams<'_>, content: &StagedData) -> Box<Self> {
+        Box::new(Self {
+            versioning: change.versioning,
+            preconditions: change.preconditions.clone(),
+            etag: change.etag,
+            class: change.class,
+            now: change.now,
+            metadata: change.metadata.clone(),
+            data_location: content.data_location,
+            ready: content.ready,
+            frames: content.frames.as_ref().map(EncodedBlock::to_dense),
+        })
+    }
+
+    /// What it changes.
+    pub(crate) fn change(&self) -> WriteParams<'_> {
+        WriteParams {
+            versioning: self.versioning,
+            preconditions: &self.preconditions,
+            etag: self.etag,
+            class: self.class,
+            now: self.now,
+            metadata: &self.metadata,
+        }
+    }
+
+    /// Its bytes. Fails if its frames are not what its extent says.
+    pub(crate) fn content(&self) -> Result<StagedData, Error> {
+        let extent = match self.metadata.extents.as_slice() {
+            [extent] if extent.size <= INLINE_MAX => Some(extent),
+            _ => None,
+        };
+        let frames = match (self.data_location, &self.frames) {
+            (DataLocation::Inline, Some(frames)) => {
+                let Extent { geometry, size, .. } = extent.ok_or(Error::Damaged)?;
+                let len = usize::try_from(*size).map_err(|_| Error::Damaged)?;
+                let block = EncodedBlock::from_dense(*geometry, len, frames.clone());
+                Some(block.ok_or(Error::Damaged)?)
+            }
+            (DataLocation::None | DataLocation::File, None) => None,
+            _ => return Err(Error::Damaged),
+        };
+        Ok(StagedData {
+            data_location: self.data_location,
+            etag: self.etag,
+            frames,
+            ready: self.ready,
+        })
+    }
+
+    /// Whether its bytes are on drives of the set that its sender meant.
+    fn has_staged_files(&self) -> bool {
+        self.data_location == DataLocation::File
+    }
+
+    /// The number of the part that it is.
+    pub(crate) fn part_number(&self) -> Result<u16, Error> {
+        let extent = self.metadata.extents.first();
+        extent.map(|extent| extent.number).ok_or(Error::Damaged)
+    }
+}
+
+variants!(ForwardedRequest {
+    KeyOp { set, record_key, op } = 1,
+    Drain(bucket) = 2,
+    GetScanCoverage = 3,
+    ListSuspects(start) = 4,
+});
+variants!(KeyOp {
+    Put(staged) = 1,
+    Delete(delete) = 2,
+    UpdateMetadata(version, update) = 3,
+    CreateUpload(new) = 4,
+    PutPart(staged) = 5,
+    CompleteUpload(complete) = 6,
+    FindCompleted(etag, now) = 7,
+    AbortUpload(now) = 8,
+    ReadVersion(selector) = 9,
+    ReadHistory = 10,
+    Heal(depth) = 11,
+    HealDryRun(depth) = 12,
+    FindDamage(depth) = 13,
+    ResolveDamage(resolution) = 14,
+});
+variants!(MetadataUpdate {
+    Tags(tags) = 1,
+    Envelope { old, new } = 2,
+});
+variants!(ForwardedResponse {
+    Done = 1,
+    Written(written) = 2,
+    Deleted(deleted) = 3,
+    Version(version) = 4,
+    Upload(id) = 5,
+    Current(header) = 6,
+    History(headers) = 7,
+    Healed(report) = 8,
+    Drained(slots) = 9,
+    ScanCoverage(shares) = 10,
+    Suspects(record_keys) = 11,
+    Damage(versions) = 12,
+});
+fields!(StagedVersion {
+    versioning,
+    preconditions,
+    etag,
+    class,
+    now,
+    metadata,
+    data_location,
+    ready,
+    frames
+});
+fields!(DeleteParams {
+    versioning,
+    version,
+    preconditions,
+    now
+});
+fields!(NewUpload {
+    metadata,
+    class,
+    now
+});
+fields!(CompleteParams {
+    versioning,
+    preconditions,
+    parts,
+    etag,
+    checksum,
+    now
+});
+fields!(Part { modified, extent });
+fields!(PutOutput {
+    version,
+    etag,
+    seq,
+    checksums
+});
+fields!(DeleteOutput { version, marker });
+fields!(KeyHealReport {
+    versions,
+    healthy,
+    lost,
+    undecidable,
+    repaired,
+    collected,
+    discarded,
+    stale_before,
+    stale,
+    clean
+});
+fields!(DriveCoverage { drive, slots });
+fields!(VerifiedDrive {
+    set,
+    drive_index,
+    membership
+});
+
+impl<T: Wire> Wire for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        T::take(reader).map(Self::new)
+    }
+}
+
+/// As it is kept on drives.
+impl Wire for Extent {
+    fn put(&self, out: &mut Vec<u8>) {
+        let extents = vec![self.clone()];
+        ObjectMetadata {
+            extents,
+            ..ObjectMetadata::default()
+        }
+        .put(out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        ObjectMetadata::take(reader)?
+            .extents
+            .pop()
+            .ok_or(DecodeError)
+    }
+}
+
+/// As it is kept on drives.
+impl Wire for Checksum {
+    fn put(&self, out: &mut Vec<u8>) {
+        let checksums = vec![self.clone()];
+        ObjectMetadata {
+            checksums,
+            ..ObjectMetadata::default()
+        }
+        .put(out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        ObjectMetadata::take(reader)?
+            .checksums
+            .pop()
+            .ok_or(DecodeError)
+    }
+}
+
+#[cfg(test)]
+mod tests;

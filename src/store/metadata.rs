@@ -1,0 +1,495 @@
+//! What a version keeps besides its head: the tail of its row, as bytes and as a struct.
+//!
+//! Layout, all integers little endian: `version (1) ‖ sections`, a section being
+//! `tag (1) ‖ length (4) ‖ content`. Texts are `length (4) ‖ UTF-8`. A reader skips sections it
+//! does not know, so that a newer release may add some; a section cut short is damage.
+
+use bytes::Bytes;
+use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
+use types::{BucketId, DataId, DataLocation, DeploymentId, Geometry, ObjectKey, SequenceNumber};
+
+/// A checksum algorithm of S3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChecksumKind {
+    /// CRC-32, IEEE.
+    Crc32,
+    /// CRC-32C, Castagnoli.
+    Crc32c,
+    /// SHA-1.
+    Sha1,
+    /// SHA-256.
+    Sha256,
+    /// CRC-64/NVME.
+    Crc64Nvme,
+}
+
+impl ChecksumKind {
+    const ALL: [Self; 5] = [
+        Self::Crc32,
+        Self::Crc32c,
+        Self::Sha1,
+        Self::Sha256,
+        Self::Crc64Nvme,
+    ];
+
+    fn code(self) -> u8 {
+        match self {
+            Self::Crc32 => 1,
+            Self::Crc32c => 2,
+            Self::Sha1 => 3,
+            Self::Sha256 => 4,
+            Self::Crc64Nvme => 5,
+        }
+    }
+
+    fn from_code(code: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.code() == code)
+    }
+}
+
+/// A checksum that a client sent or asked for, kept to be given back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checksum {
+    /// The algorithm.
+    pub kind: ChecksumKind,
+    /// Whether it is a checksum of the parts' checksums, and of how many (`COMPOSITE`).
+    pub composite: Option<u16>,
+    /// The raw sum.
+    pub sum: Vec<u8>,
+}
+
+/// What a multipart object's checksum is computed over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChecksumForm {
+    /// The checksums of its parts.
+    Composite,
+    /// Its bytes.
+    FullObject,
+}
+
+/// The checksum that an upload asks of its parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChecksumRequirement {
+    /// The algorithm.
+    pub kind: ChecksumKind,
+    /// What the object's is to be.
+    pub form: ChecksumForm,
+}
+
+/// One run of bytes with its own frames: a whole object, or one part of a multipart object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Extent {
+    /// The part number; 0 for an object that was written whole.
+    pub number: u16,
+    /// Bytes.
+    pub size: u64,
+    /// The attempt that wrote them.
+    pub data: DataId,
+    /// Their code.
+    pub geometry: Geometry,
+    /// `shard = (place in set + rotation) mod N`.
+    pub rotation: u8,
+    /// Inline frame or shard file.
+    pub data_location: DataLocation,
+    /// CRC-64/NVME of the bytes, checked on every full read.
+    pub crc: u64,
+    /// MD5 of the bytes.
+    pub md5: [u8; 16],
+    /// The part's own checksum, if the upload asked for one.
+    pub checksum: Option<Checksum>,
+    /// If the bytes came encrypted: the salt of their key.
+    pub salt: Option<Salt>,
+}
+
+impl Extent {
+    /// What it is to whoever decrypts it.
+    pub fn to_segment(&self) -> EncryptedPart {
+        EncryptedPart {
+            number: self.number,
+            size: self.plain_size(),
+            // Without one no key fits.
+            salt: self.salt.unwrap_or_default(),
+        }
+    }
+
+    /// How many bytes clients see: encrypted ones are longer.
+    pub fn plain_size(&self) -> u64 {
+        match self.salt {
+            None => self.size,
+            Some(_) => crypto::plaintext_len(self.size).unwrap_or(0),
+        }
+    }
+}
+
+/// Everything a version keeps besides its head.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ObjectMetadata {
+    /// Headers given back as they came: `content-type`, `cache-control`, ….
+    pub headers: Vec<(String, String)>,
+    /// User metadata, names without `x-amz-meta-`.
+    pub user: Vec<(String, String)>,
+    /// Tags.
+    pub tags: Vec<(String, String)>,
+    /// Checksums of the whole object.
+    pub checksums: Vec<Checksum>,
+    /// Where the bytes are: none for empty objects, one for those written whole.
+    pub extents: Vec<Extent>,
+    /// If the bytes come encrypted: the envelope of their key, which the store does not open.
+    pub envelope: Option<Vec<u8>>,
+    /// What ties the envelope to this version; filled in by the store.
+    pub version_mac: Option<VersionMacTag>,
+    /// Of an upload: the checksum that its parts bring.
+    pub required_checksum: Option<ChecksumRequirement>,
+    /// Of an object: the upload that it was completed from. Of an upload: itself, once its
+    /// completion was begun.
+    pub upload: Option<SequenceNumber>,
+    /// Of an upload: whether clients must present the authentication tag of its ID. False for
+    /// uploads that earlier builds created.
+    pub has_tagged_id: bool,
+}
+
+/// A tail that cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a version's properties are damaged")]
+pub struct MetadataDecodeError;
+
+const FORMAT: u8 = 1;
+const HEADERS: u8 = 1;
+const USER: u8 = 2;
+const TAGS: u8 = 3;
+const CHECKSUMS: u8 = 4;
+const EXTENTS: u8 = 5;
+const REQUIRED_CHECKSUM: u8 = 6;
+const UPLOAD: u8 = 7;
+const ENVELOPE: u8 = 8;
+const VERSION_MAC: u8 = 9;
+/// An empty section.
+const TAGGED_ID: u8 = 10;
+
+/// What follows an extent.
+const HAS_CHECKSUM: u8 = 1;
+const HAS_SALT: u8 = 2;
+
+impl ObjectMetadata {
+    /// The bytes of a row's tail.
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
+        out.push(FORMAT);
+        for (tag, pairs) in [
+            (HEADERS, &self.headers),
+            (USER, &self.user),
+            (TAGS, &self.tags),
+        ] {
+            if !pairs.is_empty() {
+                put_section(&mut out, tag, |out| {
+                    for (name, value) in pairs {
+                        put_bytes(out, name.as_bytes());
+                        put_bytes(out, value.as_bytes());
+                    }
+                });
+            }
+        }
+        if !self.checksums.is_empty() {
+            put_section(&mut out, CHECKSUMS, |out| {
+                self.checksums.iter().for_each(|sum| put_checksum(out, sum))
+            });
+        }
+        if !self.extents.is_empty() {
+            put_section(&mut out, EXTENTS, |out| {
+                self.extents
+                    .iter()
+                    .for_each(|extent| put_extent(out, extent))
+            });
+        }
+        if let Some(envelope) = &self.envelope {
+            put_section(&mut out, ENVELOPE, |out| out.extend_from_slice(envelope));
+        }
+        if let Some(mac) = self.version_mac {
+            put_section(&mut out, VERSION_MAC, |out| out.extend(mac));
+        }
+        if let Some(required) = self.required_checksum {
+            let form = match required.form {
+                ChecksumForm::Composite => 1,
+                ChecksumForm::FullObject => 2,
+            };
+            put_section(&mut out, REQUIRED_CHECKSUM, |out| {
+                out.extend([required.kind.code(), form])
+            });
+        }
+        if let Some(upload) = self.upload {
+            put_section(&mut out, UPLOAD, |out| out.extend(upload.to_bytes()));
+        }
+        if self.has_tagged_id {
+            put_section(&mut out, TAGGED_ID, |_| {});
+        }
+        out.into()
+    }
+
+    /// What the envelope of such a version is bound to.
+    pub fn encryption_context(
+        &self,
+        deployment: DeploymentId,
+        bucket: BucketId,
+        key: &ObjectKey,
+    ) -> EnvelopeContext {
+        // No header has an empty name: so metadata cannot pass for one.
+        let separator = Default::default();
+        let pairs = self.headers.iter().chain([&separator]).chain(&self.user);
+        EnvelopeContext::new(deployment, bucket, key, pairs)
+    }
+
+    /// The shard files that the bytes are in.
+    pub(crate) fn files(&self) -> impl Iterator<Item = DataId> + '_ {
+        let files = self.extents.iter();
+        let files = files.filter(|extent| extent.data_location == DataLocation::File);
+        files.map(|extent| extent.data)
+    }
+
+    /// Reads a row's tail.
+    pub fn decode(bytes: &[u8]) -> Result<Self, MetadataDecodeError> {
+        let mut input = Decoder(bytes);
+        if input.byte()? != FORMAT {
+            return Err(MetadataDecodeError);
+        }
+        let mut metadata = Self::default();
+        while !input.0.is_empty() {
+            let tag = input.byte()?;
+            let mut content = Decoder(input.bytes()?);
+            match tag {
+                HEADERS => metadata.headers = content.pairs()?,
+                USER => metadata.user = content.pairs()?,
+                TAGS => metadata.tags = content.pairs()?,
+                CHECKSUMS => {
+                    while !content.0.is_empty() {
+                        metadata.checksums.push(content.checksum()?);
+                    }
+                }
+                EXTENTS => {
+                    while !content.0.is_empty() {
+                        metadata.extents.push(content.extent()?);
+                    }
+                }
+                REQUIRED_CHECKSUM => {
+                    metadata.required_checksum = Some(content.checksum_requirement()?)
+                }
+                ENVELOPE => metadata.envelope = Some(content.0.to_vec()),
+                VERSION_MAC => metadata.version_mac = Some(content.array()?),
+                UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
+                TAGGED_ID => metadata.has_tagged_id = true,
+                _ => {}
+            }
+        }
+        Ok(metadata)
+    }
+}
+
+fn put_section(out: &mut Vec<u8>, tag: u8, fill: impl FnOnce(&mut Vec<u8>)) {
+    out.push(tag);
+    let len_offset = out.len();
+    out.extend_from_slice(&[0; 4]);
+    fill(out);
+    let len = u32::try_from(out.len() - len_offset - 4).unwrap_or(u32::MAX);
+    if let Some(slot) = out.get_mut(len_offset..len_offset + 4) {
+        slot.copy_from_slice(&len.to_le_bytes());
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+    out.extend_from_slice(&len.to_le_bytes());
+    out.extend_from_slice(bytes);
+}
+
+fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
+    out.push(checksum.kind.code());
+    out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
+    put_bytes(out, &checksum.sum);
+}
+
+fn put_extent(out: &mut Vec<u8>, extent: &Extent) {
+    out.extend_from_slice(&extent.number.to_le_bytes());
+    out.extend_from_slice(&extent.size.to_le_bytes());
+    out.extend_from_slice(&extent.data.to_bytes());
+    let counts = [extent.geometry.data(), extent.geometry.parity()];
+    out.extend(counts.map(|count| u8::try_from(count).unwrap_or(u8::MAX)));
+    out.push(extent.rotation);
+    out.push(match extent.data_location {
+        DataLocation::None => 0,
+        DataLocation::Inline => 1,
+        DataLocation::File => 2,
+        DataLocation::Parts => 3,
+    });
+    out.extend_from_slice(&extent.crc.to_le_bytes());
+    out.extend_from_slice(&extent.md5);
+    let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+    out.push(flag(extent.checksum.is_some(), HAS_CHECKSUM) | flag(extent.salt.is_some(), HAS_SALT));
+    if let Some(checksum) = &extent.checksum {
+        put_checksum(out, checksum);
+    }
+    out.extend(extent.salt.into_iter().flatten());
+}
+
+struct Decoder<'a>(&'a [u8]);
+
+impl<'a> Decoder<'a> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], MetadataDecodeError> {
+        let (front, rest) = self.0.split_at_checked(len).ok_or(MetadataDecodeError)?;
+        self.0 = rest;
+        Ok(front)
+    }
+
+    fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], MetadataDecodeError> {
+        let (front, rest) = self.0.split_first_chunk().ok_or(MetadataDecodeError)?;
+        self.0 = rest;
+        Ok(*front)
+    }
+
+    fn byte(&mut self) -> Result<u8, MetadataDecodeError> {
+        self.array::<1>().map(|[byte]| byte)
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], MetadataDecodeError> {
+        let len = u32::from_le_bytes(self.array()?);
+        self.take(usize::try_from(len).map_err(|_| MetadataDecodeError)?)
+    }
+
+    fn text(&mut self) -> Result<String, MetadataDecodeError> {
+        let bytes = self.bytes()?;
+        std::str::from_utf8(bytes)
+            .map(str::to_owned)
+            .map_err(|_| MetadataDecodeError)
+    }
+
+    fn pairs(&mut self) -> Result<Vec<(String, String)>, MetadataDecodeError> {
+        let mut pairs = Vec::new();
+        while !self.0.is_empty() {
+            pairs.push((self.text()?, self.text()?));
+        }
+        Ok(pairs)
+    }
+
+    fn checksum(&mut self) -> Result<Checksum, MetadataDecodeError> {
+        let kind = ChecksumKind::from_code(self.byte()?).ok_or(MetadataDecodeError)?;
+        let composite = Some(u16::from_le_bytes(self.array()?)).filter(|parts| *parts > 0);
+        Ok(Checksum {
+            kind,
+            composite,
+            sum: self.bytes()?.to_vec(),
+        })
+    }
+
+    fn checksum_requirement(&mut self) -> Result<ChecksumRequirement, MetadataDecodeError> {
+        let kind = ChecksumKind::from_code(self.byte()?).ok_or(MetadataDecodeError)?;
+        let form = match self.byte()? {
+            1 => ChecksumForm::Composite,
+            2 => ChecksumForm::FullObject,
+            _ => return Err(MetadataDecodeError),
+        };
+        Ok(ChecksumRequirement { kind, form })
+    }
+
+    fn extent(&mut self) -> Result<Extent, MetadataDecodeError> {
+        let number = u16::from_le_bytes(self.array()?);
+        let size = u64::from_le_bytes(self.array()?);
+        let data = DataId::from_bytes(self.array()?);
+        let geometry =
+            Geometry::new(self.byte()?, self.byte()?).map_err(|_| MetadataDecodeError)?;
+        let rotation = self.byte()?;
+        let data_location = match self.byte()? {
+            0 => DataLocation::None,
+            1 => DataLocation::Inline,
+            2 => DataLocation::File,
+            3 => DataLocation::Parts,
+            _ => return Err(MetadataDecodeError),
+        };
+        let crc = u64::from_le_bytes(self.array()?);
+        let md5 = self.array()?;
+        let has = self.byte()?;
+        if has & !(HAS_CHECKSUM | HAS_SALT) != 0 {
+            return Err(MetadataDecodeError);
+        }
+        let has = |bit: u8| has & bit != 0;
+        let checksum = has(HAS_CHECKSUM).then(|| self.checksum()).transpose()?;
+        let salt = has(HAS_SALT).then(|| self.array()).transpose()?;
+        Ok(Extent {
+            number,
+            size,
+            data,
+            geometry,
+            rotation,
+            data_location,
+            crc,
+            md5,
+            checksum,
+            salt,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample() -> ObjectMetadata {
+        let checksum = Checksum {
+            kind: ChecksumKind::Sha256,
+            composite: Some(3),
+            sum: vec![7; 32],
+        };
+        ObjectMetadata {
+            headers: vec![("content-type".into(), "text/plain".into())],
+            user: vec![
+                ("colour".into(), "grün".into()),
+                ("empty".into(), String::new()),
+            ],
+            tags: vec![("a".into(), "b".into())],
+            checksums: vec![checksum.clone()],
+            extents: vec![Extent {
+                number: 3,
+                size: 5 << 20,
+                data: DataId::from_bytes([9; 16]),
+                geometry: Geometry::new(2, 2).unwrap(),
+                rotation: 3,
+                data_location: DataLocation::File,
+                crc: 42,
+                md5: [1; 16],
+                checksum: Some(checksum),
+                salt: Some([4; 16]),
+            }],
+            envelope: Some(vec![1, 2, 3]),
+            required_checksum: Some(ChecksumRequirement {
+                kind: ChecksumKind::Crc32c,
+                form: ChecksumForm::FullObject,
+            }),
+            version_mac: Some([9; 16]),
+            upload: Some(SequenceNumber::new(types::Epoch::new(0, 2), 3)),
+            has_tagged_id: true,
+        }
+    }
+
+    #[test]
+    fn metadata_round_trips() {
+        for metadata in [ObjectMetadata::default(), sample()] {
+            assert_eq!(ObjectMetadata::decode(&metadata.encode()), Ok(metadata));
+        }
+    }
+
+    #[test]
+    fn truncated_metadata_is_rejected() {
+        let bytes = sample().encode();
+        // A cut at a section's border looks like fewer sections: the drive's hash covers that.
+        let decodable = (1..bytes.len())
+            .filter(|len| ObjectMetadata::decode(&bytes[..*len]).is_ok())
+            .count();
+        assert_eq!(decodable, 10);
+        assert_eq!(ObjectMetadata::decode(&[]), Err(MetadataDecodeError));
+        assert_eq!(ObjectMetadata::decode(&[9]), Err(MetadataDecodeError));
+    }
+
+    #[test]
+    fn unknown_sections_are_skipped() {
+        let mut bytes = sample().encode().to_vec();
+        bytes.extend_from_slice(&[200, 2, 0, 0, 0, 1, 2]);
+        assert_eq!(ObjectMetadata::decode(&bytes), Ok(sample()));
+    }
+}

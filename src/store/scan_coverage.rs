@@ -1,0 +1,163 @@
+//! What the recounts of all processes found together: each looks only at the slots that it holds.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use types::DriveId;
+
+use crate::error::Error;
+use crate::heal_scan::VerifiedDrive;
+use crate::messages::{ForwardedRequest, ForwardedResponse};
+use crate::set::ErasureSet;
+use crate::slots::SlotMask;
+use crate::store::Store;
+use crate::wire::{decode_message, encode_message};
+
+/// A seat whose drive has everything of some slots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DriveCoverage {
+    pub(crate) drive: VerifiedDrive,
+    pub(crate) slots: SlotMask,
+}
+
+/// What the last recount of this process found of each set.
+#[derive(Default)]
+pub(crate) struct ScanCoverage(Mutex<Vec<CoverageEntry>>);
+
+/// A share, and how far the drive's log was by then.
+struct CoverageEntry {
+    coverage: DriveCoverage,
+    drive_id: DriveId,
+    log_position: u64,
+}
+
+/// Which drive has a seat, and how far its log is.
+fn drive_state(sets: &[Arc<ErasureSet>], verified: &VerifiedDrive) -> Option<(DriveId, u64)> {
+    let drive = sets.get(verified.set)?.drives.get(verified.drive_index)?;
+    Some((drive.identity().drive, drive.log_positions().0))
+}
+
+impl ScanCoverage {
+    /// Notes what a recount of a set found, in place of what the one before did.
+    pub(crate) fn replace(
+        &self,
+        sets: &[Arc<ErasureSet>],
+        set: usize,
+        coverages: Vec<DriveCoverage>,
+    ) {
+        let to_entry = |coverage: DriveCoverage| {
+            let (drive_id, log_position) = drive_state(sets, &coverage.drive)?;
+            Some(CoverageEntry {
+                coverage,
+                drive_id,
+                log_position,
+            })
+        };
+        let fresh: Vec<CoverageEntry> = coverages.into_iter().filter_map(to_entry).collect();
+        let mut known = self.0.lock();
+        known.retain(|known| known.coverage.drive.set != set);
+        known.extend(fresh);
+    }
+}
+
+impl Store {
+    /// What the recounts of this process found, as far as it is still true: a drive that is another one,
+    /// or has less than it had, is to be looked at again.
+    pub(crate) fn local_coverage(&self) -> Vec<DriveCoverage> {
+        let found = self.scan_coverage.0.lock();
+        let is_valid = |found: &&CoverageEntry| {
+            let current = drive_state(&self.sets, &found.coverage.drive);
+            current.is_some_and(|(drive, position)| {
+                drive == found.drive_id && position >= found.log_position
+            })
+        };
+        let valid = found.iter().filter(is_valid);
+        valid.map(|found| found.coverage.clone()).collect()
+    }
+
+    /// The same for other processes.
+    pub(crate) fn coverage_for_peers(&self) -> Vec<DriveCoverage> {
+        let mut coverages = self.local_coverage();
+        for coverage in &mut coverages {
+            let set = self.sets.get(coverage.drive.set);
+            coverage.drive.set = set.map_or(usize::MAX, |set| set.global_id);
+        }
+        coverages
+    }
+
+    /// The number here of a set that another process names.
+    pub(crate) fn local_set_index(&self, set: usize) -> Option<usize> {
+        self.sets.iter().position(|known| known.global_id == set)
+    }
+
+    /// The seats whose drives hold everything, as the last recounts of all processes found it: one that
+    /// joins may vote (commit rule 10). Who does not answer is left out, and with it what only it knows.
+    pub fn verified_drives(&self) -> BoxFuture<'_, Vec<VerifiedDrive>> {
+        Box::pin(async move {
+            let mut coverages = self.local_coverage();
+            for response in self
+                .transport
+                .broadcast(encode_message(&ForwardedRequest::GetScanCoverage))
+                .await
+            {
+                let response = response
+                    .ok()
+                    .and_then(|response| decode_message(response).ok());
+                if let Some(Ok::<_, Error>(ForwardedResponse::ScanCoverage(remote))) = response {
+                    let localize = |mut coverage: DriveCoverage| {
+                        coverage.drive.set = self.local_set_index(coverage.drive.set)?;
+                        Some(coverage)
+                    };
+                    coverages.extend(remote.into_iter().filter_map(localize));
+                }
+            }
+            fully_covered(coverages)
+        })
+    }
+}
+
+/// The seats of which all slots are covered. Every later write to a slot has a quorum of its own, so it
+/// does not matter who holds the slot by now.
+fn fully_covered(coverages: Vec<DriveCoverage>) -> Vec<VerifiedDrive> {
+    let mut merged: Vec<DriveCoverage> = Vec::new();
+    for coverage in coverages {
+        match merged
+            .iter_mut()
+            .find(|known| known.drive == coverage.drive)
+        {
+            Some(known) => known.slots = known.slots.or(coverage.slots),
+            None => merged.push(coverage),
+        }
+    }
+    merged.retain(|coverage| coverage.slots.is_all());
+    merged.into_iter().map(|coverage| coverage.drive).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Epoch, Slot};
+
+    use super::*;
+
+    #[test]
+    fn combines_coverage_only_within_one_membership_index() {
+        let verified = |membership| VerifiedDrive {
+            set: 0,
+            drive_index: 1,
+            membership: Epoch::new(0, membership),
+        };
+        let coverage = |membership, slots: std::ops::Range<u16>| DriveCoverage {
+            drive: verified(membership),
+            slots: slots.map(Slot::new).collect(),
+        };
+        let mut coverages = vec![coverage(5, 0..500), coverage(4, 500..Slot::COUNT)];
+        assert_eq!(
+            fully_covered(coverages.clone()),
+            [],
+            "that was the drive before"
+        );
+        coverages.push(coverage(5, 400..Slot::COUNT));
+        assert_eq!(fully_covered(coverages), [verified(5)]);
+    }
+}

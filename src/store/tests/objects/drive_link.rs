@@ -1,0 +1,348 @@
+//! A real drive as one holder reaches it: messages that are late or lost, a drive that is cut
+//! off, and drives that leave out a rule.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, LocalDrive,
+    MetaWrite, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
+    VersionSelector, WatermarkUpdate,
+};
+use parking_lot::Mutex;
+use types::{DataId, Epoch, RecordKind, SequenceNumber};
+
+use crate::schedule::{Schedule, Sender};
+
+/// An omitted rule, numbered as in `docs/internals/commit-protocol.md`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mutant {
+    /// A raise-and-read only reads (1; a fence that is forgotten is the same).
+    NoRaise,
+    /// Commits are taken under any fence (rule 2).
+    NoFence,
+    /// A commit drops what is older (3).
+    DropOlder,
+    /// A reader is shown what is settled and nothing newer (4).
+    OnlyCommitted,
+    /// A drive that takes an empty seat votes at once (5). Not a drive's doing: the contest's, as the
+    /// next two.
+    EmptyVotes,
+    /// It has the fences of a peer, and not that of the entry that admits it (6).
+    FencesFromPeers,
+    /// It is rebuilt under the membership index that was there before (7).
+    NoMembershipIndex,
+    /// A tombstone is collected at once, in its own epoch (8).
+    ForgetTombstone,
+    /// A commit is acknowledged before it is there (rule 4; what an acknowledgement counts).
+    AckEarly,
+    /// Both holders have the same epoch (10). Not a drive's doing: the contest's.
+    SameEpoch,
+}
+
+/// What the holders of one drive share: a seat, and the drive that has it when a message arrives.
+pub(crate) struct DriveBay {
+    identity: Identity,
+    drive: Mutex<Option<Arc<LocalDrive>>>,
+    /// The highest fence that any request carried.
+    highest_fence: Mutex<Epoch>,
+}
+
+impl DriveBay {
+    pub(crate) fn new(drive: LocalDrive) -> Self {
+        Self {
+            identity: drive.identity(),
+            drive: Mutex::new(Some(Arc::new(drive))),
+            highest_fence: Mutex::default(),
+        }
+    }
+
+    /// The drive, to whoever stands before it.
+    pub(crate) fn local(&self) -> Option<Arc<LocalDrive>> {
+        self.drive.lock().clone()
+    }
+
+    /// Puts another drive there, or none. The one that was there is returned.
+    pub(crate) fn replace(&self, drive: Option<Arc<LocalDrive>>) -> Option<Arc<LocalDrive>> {
+        std::mem::replace(&mut *self.drive.lock(), drive)
+    }
+
+    fn require_drive(&self) -> Result<Arc<LocalDrive>, Error> {
+        self.local().ok_or_else(|| Error::Offline("gone".into()))
+    }
+}
+
+/// The way of one holder to one drive.
+pub(crate) struct DriveLink {
+    bay: Arc<DriveBay>,
+    mutant: Option<Mutant>,
+    rng: Mutex<u64>,
+    /// What the messages of this holder wait for, if a drive is replaced.
+    schedule: Option<(Arc<Schedule>, Sender)>,
+    /// The drive answers this holder nothing.
+    pub(crate) offline: AtomicBool,
+    /// The holder is dead: what it sent and did not arrive yet never will.
+    pub(crate) dead: Arc<AtomicBool>,
+}
+
+/// The next number of a chance that repeats itself from a seed.
+pub(crate) fn next_random(state: &mut u64) -> u64 {
+    *state ^= *state << 13;
+    *state ^= *state >> 7;
+    *state ^= *state << 17;
+    *state >> 8
+}
+
+impl DriveLink {
+    pub(crate) fn new(
+        bay: &Arc<DriveBay>,
+        mutant: Option<Mutant>,
+        seed: u64,
+        schedule: Option<(Arc<Schedule>, Sender)>,
+        dead: &Arc<AtomicBool>,
+    ) -> Self {
+        Self {
+            bay: Arc::clone(bay),
+            mutant,
+            rng: Mutex::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            schedule,
+            offline: AtomicBool::new(false),
+            dead: Arc::clone(dead),
+        }
+    }
+
+    fn is_offline(&self) -> bool {
+        self.offline.load(Ordering::SeqCst)
+    }
+
+    /// The drive, if this holder reaches it.
+    fn reachable_drive(&self) -> Option<Arc<LocalDrive>> {
+        self.bay.local().filter(|_| !self.is_offline())
+    }
+
+    /// How long a message takes: half of them no time, some longer than a whole operation. Where
+    /// messages wait for the course of a replacement, that says which are late.
+    fn delay(&self) -> Duration {
+        let mut rng = self.rng.lock();
+        match next_random(&mut rng) % 8 {
+            0..=3 => Duration::ZERO,
+            7 if self.schedule.is_none() => Duration::from_millis(next_random(&mut rng) % 60),
+            _ => Duration::from_micros(next_random(&mut rng) % 3_000),
+        }
+    }
+
+    /// How long rows take to a reader or a holder, after the drive read them.
+    fn response_delay(&self, selector: VersionSelector) -> Duration {
+        let mut rng = self.rng.lock();
+        match self.schedule.is_some()
+            && selector == VersionSelector::Latest
+            && next_random(&mut rng).is_multiple_of(16)
+        {
+            true => Duration::from_millis(20 + next_random(&mut rng) % 60),
+            false => Duration::ZERO,
+        }
+    }
+
+    fn observe_fence(&self, epoch: Epoch) -> Epoch {
+        let mut highest = self.bay.highest_fence.lock();
+        *highest = epoch.max(*highest);
+        *highest
+    }
+}
+
+fn offline_reply<T: Send + 'static>() -> DriveFuture<T> {
+    Box::pin(ready(Err(Error::Offline("cut off".into()))))
+}
+
+/// Leaves out what a drive keeps although a newer row is there.
+async fn discard(
+    drive: &dyn Drive,
+    commit: &Commit,
+    should_discard: impl Fn(types::SequenceNumber) -> bool,
+) {
+    let request = RecordsRequest {
+        raise_fence: None,
+        slot: commit.fence.slot,
+        record_key: Arc::clone(&commit.record_key),
+        selector: VersionSelector::All,
+    };
+    let records = drive.read_records(request).await.unwrap_or_default();
+    let records = records
+        .iter()
+        .filter(|record| should_discard(record.header.seq));
+    let discard = Discard {
+        fence: commit.fence,
+        record_key: Arc::clone(&commit.record_key),
+        records: records
+            .map(|record| (record.header.created_seq, record.header.seq))
+            .collect(),
+        keep: Arc::new([]),
+    };
+    // A fence that was raised meanwhile refuses it, as it would in a drive that does this.
+    let _ = drive.discard(discard).await;
+}
+
+async fn deliver(
+    drive: &dyn Drive,
+    mutant: Option<Mutant>,
+    commit: Commit,
+) -> Result<Committed, Error> {
+    let header = commit.record.header;
+    let ack = drive.commit(commit.clone()).await?;
+    match mutant {
+        Some(Mutant::DropOlder) => discard(drive, &commit, |seq| seq < header.seq).await,
+        Some(Mutant::ForgetTombstone) if header.kind == RecordKind::Tombstone => {
+            discard(drive, &commit, |seq| seq <= header.seq).await;
+        }
+        _ => {}
+    }
+    Ok(ack)
+}
+
+/// A reader who was cut off.
+struct OfflineReader;
+
+impl ShardReader for OfflineReader {
+    fn read(&self, _: ShardRead) -> DriveFuture<Bytes> {
+        offline_reply()
+    }
+}
+
+impl Drive for DriveLink {
+    fn identity(&self) -> Identity {
+        self.bay.identity.clone()
+    }
+
+    fn status(&self) -> Status {
+        match self.reachable_drive() {
+            Some(drive) => drive.status(),
+            None => Status::Offline("cut off".into()),
+        }
+    }
+
+    fn commit(&self, mut commit: Commit) -> DriveFuture<Committed> {
+        if self.is_offline() {
+            return offline_reply();
+        }
+        let highest = self.observe_fence(commit.fence.epoch);
+        if self.mutant == Some(Mutant::NoFence) {
+            commit.fence.epoch = highest;
+        }
+        let (bay, mutant) = (Arc::clone(&self.bay), self.mutant);
+        let (delay, dead) = (self.delay(), Arc::clone(&self.dead));
+        let held = self.schedule.as_ref().map(|(schedule, sender)| {
+            let hold = schedule.delivery(*sender, &commit.record_key, bay.identity.drive_index);
+            (Arc::clone(schedule), hold)
+        });
+        // It is under way whoever waits for it.
+        let sent = tokio::spawn(async move {
+            let arrives = match held {
+                Some((schedule, hold)) => schedule.wait_for_delivery(hold).await,
+                None => true,
+            };
+            tokio::time::sleep(delay).await;
+            match arrives && !dead.load(Ordering::SeqCst) {
+                false => Err(Error::Timeout),
+                true => deliver(&*bay.require_drive()?, mutant, commit).await,
+            }
+        });
+        if self.mutant == Some(Mutant::AckEarly) {
+            return Box::pin(ready(Ok(Committed { position: 0 })));
+        }
+        Box::pin(async move { sent.await.unwrap_or(Err(Error::Timeout)) })
+    }
+
+    fn read_records(&self, mut request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        if self.is_offline() {
+            return offline_reply();
+        }
+        if let Some(fence) = request.raise_fence {
+            self.observe_fence(fence.epoch);
+        }
+        let hide_unmarked =
+            self.mutant == Some(Mutant::OnlyCommitted) && request.raise_fence.is_none();
+        if self.mutant == Some(Mutant::NoRaise) {
+            request.raise_fence = None;
+        }
+        // A walk raises a thousand slots.
+        let delay = match request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO) {
+            true => Duration::ZERO,
+            false => self.delay(),
+        };
+        let (bay, late) = (Arc::clone(&self.bay), self.response_delay(request.selector));
+        Box::pin(async move {
+            if delay > Duration::ZERO {
+                tokio::time::sleep(delay).await;
+            }
+            let mut records = bay.require_drive()?.read_records(request).await?;
+            if late > Duration::ZERO {
+                tokio::time::sleep(late).await;
+            }
+            if hide_unmarked && records.iter().any(|record| record.committed) {
+                records.retain(|record| record.committed);
+            }
+            Ok(records)
+        })
+    }
+
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        match self.reachable_drive() {
+            Some(drive) => drive.scan(scan),
+            None => offline_reply(),
+        }
+    }
+
+    fn mark_committed(&self, settles: WatermarkUpdate) {
+        let drive = self.reachable_drive();
+        if let Some(drive) = drive.filter(|_| !self.dead.load(Ordering::SeqCst)) {
+            drive.mark_committed(settles);
+        }
+    }
+
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        match self.reachable_drive() {
+            Some(drive) => drive.discard(discard),
+            None => offline_reply(),
+        }
+    }
+
+    fn stage(
+        &self,
+        data: DataId,
+        record_key: Arc<drive::RecordKey>,
+    ) -> DriveFuture<Box<dyn ShardStager>> {
+        match self.reachable_drive() {
+            Some(drive) => drive.stage(data, record_key),
+            None => offline_reply(),
+        }
+    }
+
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        match self.reachable_drive() {
+            Some(drive) => drive.read_shards(files),
+            None => Box::new(OfflineReader),
+        }
+    }
+
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        match self.reachable_drive() {
+            Some(drive) => drive.meta_write(writes),
+            None => offline_reply(),
+        }
+    }
+
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        match self.reachable_drive() {
+            Some(drive) => drive.meta_scan(prefix),
+            None => offline_reply(),
+        }
+    }
+
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        let drive = self.bay.local();
+        drive.map_or_else(Default::default, |drive| drive.log_positions())
+    }
+}

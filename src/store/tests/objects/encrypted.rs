@@ -1,0 +1,160 @@
+//! Encrypted versions: what they are bound to, and how their envelopes are replaced.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use crypto::{DataKey, EncryptedPart, Envelope, EnvelopeKind, KeyEncryptionKey, Salt, VersionMac};
+use drive::Fault;
+use store::{Body, Error, NewUpload, ObjectMetadata, PutParams, Store, Versioning};
+use types::{RecordHeader, StorageClass, VersionId};
+
+use crate::fixture::{Fixture, bucket, deployment, key, list_keys, put_params, quiesce};
+use crate::upload_crashes::crashing_store;
+use crate::uploads::{complete, now, part};
+
+const ROOT: [u8; 32] = [1; 32];
+const LEN: usize = 100;
+
+struct EncryptedBody(Bytes, Vec<u8>);
+
+impl Body for EncryptedBody {
+    type Error = Infallible;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Infallible> {
+        self.0.next().await
+    }
+
+    fn salt(&self) -> Option<Salt> {
+        Some([2; 16])
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        Ok(ObjectMetadata {
+            envelope: Some(self.1.clone()),
+            ..ObjectMetadata::default()
+        })
+    }
+}
+
+fn envelope(data: u8, outer: u8) -> Envelope {
+    let context = ObjectMetadata::default().encryption_context(deployment(), bucket(), &key("k"));
+    let data = DataKey::new(&[data; 32]);
+    Envelope::wrap_key(
+        EnvelopeKind::SseC,
+        &KeyEncryptionKey::new([outer; 32]),
+        &context,
+        &data,
+        [outer; 32],
+    )
+}
+
+async fn put(store: &Store, versioning: Versioning, envelope: &Envelope) -> VersionId {
+    let mut body = EncryptedBody(vec![0; LEN].into(), envelope.to_bytes());
+    let put = PutParams {
+        versioning,
+        ..put_params(LEN)
+    };
+    store
+        .put(bucket(), &key("k"), &put, &mut body)
+        .await
+        .unwrap()
+        .version
+}
+
+#[tokio::test]
+async fn rewrap_fails_if_object_was_overwritten() {
+    let (store, key) = (Fixture::new(2, 2).store(1), key("k"));
+    store.set_version_mac(VersionMac::new(&ROOT));
+    let rewrap = async |old, new| {
+        store
+            .rewrap(bucket(), &key, VersionId::Null, &old, &new)
+            .await
+    };
+    put(&store, Versioning::Off, &envelope(1, 1)).await;
+    put(&store, Versioning::Off, &envelope(2, 1)).await;
+    assert_eq!(
+        rewrap(envelope(1, 1), envelope(1, 2)).await,
+        Err(Error::PreconditionFailed)
+    );
+    rewrap(envelope(2, 1), envelope(2, 2)).await.unwrap();
+    let found = store.find(bucket(), &key, None).await.unwrap();
+    assert_eq!(found.metadata.envelope, Some(envelope(2, 2).to_bytes()));
+    // The envelope of another version, as whoever writes to the drives could put it there.
+    rewrap(envelope(2, 2), envelope(1, 2)).await.unwrap();
+    assert_eq!(
+        store.find(bucket(), &key, None).await.err(),
+        Some(Error::Damaged)
+    );
+}
+
+/// Fails if the upload is taken for done while a drive that is not heard may have it as an object, with the old envelope.
+#[tokio::test(start_paused = true)]
+async fn upload_rewrap_recovers_interrupted_completion() {
+    let (fixture, key) = (Fixture::new(2, 2), key("k"));
+    let (old, new) = (envelope(1, 1), envelope(1, 2));
+    let store = fixture.store(1);
+    let upload = NewUpload {
+        metadata: ObjectMetadata {
+            envelope: Some(old.to_bytes()),
+            ..ObjectMetadata::default()
+        },
+        class: StorageClass::Standard,
+        now: now(),
+    };
+    let id = store.create_upload(bucket(), &key, &upload).await.unwrap();
+    let only = part(&store, "k", id, 1, b"bytes").await;
+    quiesce().await;
+    // Four drives take the upload's mark, and the first one the object.
+    let (crashing, _) = crashing_store(&fixture, 2, 5, &[]);
+    assert!(complete(&crashing, "k", id, vec![only]).await.is_err());
+    let store = fixture.store(3);
+    fixture.drives[0].inject_fault(Fault::Offline);
+    let rejected = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    assert!(
+        matches!(rejected, Err(Error::Unavailable(_))),
+        "{rejected:?}"
+    );
+    fixture.drives[0].clear_fault(Fault::Offline);
+    let result = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    result.unwrap();
+    fixture.drives[0].inject_fault(Fault::Offline);
+    assert_eq!(list_keys(&store).await, ["k"]);
+}
+
+#[tokio::test]
+async fn mac_covers_version_id_size_and_segments() {
+    let (store, envelope) = (Fixture::new(2, 2).store(1), envelope(1, 1));
+    let without_mac = put(&store, Versioning::Enabled, &envelope).await;
+    store.set_version_mac(VersionMac::new(&ROOT));
+    assert_eq!(
+        store.find(bucket(), &key("k"), None).await.err(),
+        Some(Error::Damaged)
+    );
+    put(&store, Versioning::Enabled, &envelope).await;
+    let found = store.find(bucket(), &key("k"), None).await.unwrap();
+    let (header, segment) = (found.header, found.metadata.extents[0].to_segment());
+    let verifies = |header: RecordHeader, segments: &[EncryptedPart]| {
+        let mac = found.metadata.version_mac.unwrap();
+        VersionMac::new(&ROOT)
+            .verify(
+                &mac,
+                &header,
+                &envelope.to_bytes(),
+                segments.iter().copied(),
+            )
+            .is_ok()
+    };
+    assert!(verifies(header, &[segment]));
+    for version in [without_mac, VersionId::Null] {
+        assert!(!verifies(RecordHeader { version, ..header }, &[segment]));
+    }
+    assert!(!verifies(RecordHeader { size: 1, ..header }, &[segment]));
+    let salt = [3; 16];
+    for segments in [
+        &[][..],
+        &[segment, segment],
+        &[EncryptedPart { salt, ..segment }],
+    ] {
+        assert!(!verifies(header, segments));
+    }
+}

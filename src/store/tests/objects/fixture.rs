@@ -1,0 +1,357 @@
+//! A store on twins, and short words for what the tests do with it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey, RecordsRequest, VersionSelector};
+use futures_util::StreamExt;
+use store::{
+    Body, DeleteOutput, DeleteParams, Error, EtagPattern, ForwardTransport, ListPage, ListRequest,
+    NoPeers, ObjectMetadata, Preconditions, PutOutput, PutParams, SetConfig, Store, StoredVersion,
+    Versioning, WriteError,
+};
+use types::{
+    BucketId, ByteRange, DataId, DeploymentId, DriveId, Epoch, Geometry, NodeId, ObjectKey,
+    RecordHeader, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+};
+
+pub(crate) fn deployment() -> DeploymentId {
+    DeploymentId::from_bytes([7; 16])
+}
+
+/// The identity of the drive of that number at a place.
+pub(crate) fn drive_identity(drive_index: u8, number: u8) -> Identity {
+    Identity {
+        deployment: deployment(),
+        drive: DriveId::from_bytes([number; 16]),
+        pool: 0,
+        set: 0,
+        drive_index,
+    }
+}
+
+pub(crate) fn bucket() -> BucketId {
+    BucketId::from_u64(5)
+}
+
+pub(crate) fn key(text: &str) -> ObjectKey {
+    ObjectKey::parse(text).unwrap()
+}
+
+/// Bytes that differ from place to place and from seed to seed.
+pub(crate) fn content(len: usize, seed: u64) -> Vec<u8> {
+    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let next = || {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        state.to_le_bytes()
+    };
+    let words: Vec<_> = std::iter::repeat_with(next).take(len.div_ceil(8)).collect();
+    words.as_flattened()[..len].to_vec()
+}
+
+/// A body in pieces, which may never come to its end.
+pub(crate) struct ChunkedBody {
+    bytes: Bytes,
+    chunk_len: usize,
+    /// After so many bytes, nothing more comes, ever.
+    stall_after: usize,
+    /// How long each piece takes.
+    chunk_delay: Duration,
+    sent: usize,
+}
+
+impl ChunkedBody {
+    pub(crate) fn new(bytes: &[u8], chunk_len: usize) -> Self {
+        Self {
+            bytes: Bytes::copy_from_slice(bytes),
+            chunk_len,
+            stall_after: usize::MAX,
+            chunk_delay: Duration::ZERO,
+            sent: 0,
+        }
+    }
+
+    pub(crate) fn stalling(bytes: &[u8], stall_after: usize) -> Self {
+        Self {
+            stall_after,
+            ..Self::new(bytes, 70_001)
+        }
+    }
+
+    pub(crate) fn slow(bytes: &[u8], chunk_delay: Duration) -> Self {
+        Self {
+            chunk_delay,
+            ..Self::new(bytes, 70_001)
+        }
+    }
+}
+
+impl Body for ChunkedBody {
+    type Error = &'static str;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Self::Error> {
+        if self.sent >= self.stall_after {
+            std::future::pending::<()>().await;
+        }
+        if !self.chunk_delay.is_zero() {
+            tokio::time::sleep(self.chunk_delay).await;
+        }
+        if self.bytes.is_empty() {
+            return Ok(None);
+        }
+        let chunk = self.bytes.split_to(self.chunk_len.min(self.bytes.len()));
+        self.sent += chunk.len();
+        Ok(Some(chunk))
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Self::Error> {
+        let user = vec![("colour".to_owned(), "grey".to_owned())];
+        Ok(ObjectMetadata {
+            user,
+            ..ObjectMetadata::default()
+        })
+    }
+}
+
+/// Twins of one set. Stores come and go on them.
+pub(crate) struct Fixture {
+    pub(crate) drives: Vec<MemoryDrive>,
+    pub(crate) geometry: Geometry,
+    /// The node of each drive; empty for a single node.
+    pub(crate) nodes: Vec<NodeId>,
+}
+
+impl Fixture {
+    pub(crate) fn new(data: u8, parity: u8) -> Self {
+        let drive = |drive_index| {
+            MemoryDrive::new(
+                drive_identity(drive_index, drive_index),
+                u64::from(drive_index) + 1,
+            )
+        };
+        Self {
+            drives: (0..data + parity).map(drive).collect(),
+            geometry: Geometry::new(data, parity).unwrap(),
+            nodes: Vec::new(),
+        }
+    }
+
+    /// A new process with a lease of this epoch on every slot.
+    pub(crate) fn store(&self, epoch: u64) -> Arc<Store> {
+        let store = self.store_without_leases(Arc::new(NoPeers));
+        grant(&store, epoch);
+        store
+    }
+
+    /// A new process that holds nothing yet.
+    pub(crate) fn store_without_leases(&self, transport: Arc<dyn ForwardTransport>) -> Arc<Store> {
+        Arc::new(Store::new(
+            deployment(),
+            vec![self.set_config(0)],
+            transport,
+        ))
+    }
+
+    /// The set, in a pool of that number.
+    pub(crate) fn set_config(&self, pool: u16) -> SetConfig {
+        let drives = self.drives.iter().cloned();
+        SetConfig {
+            deployment: deployment(),
+            pool,
+            drives: drives
+                .map(|drive| Arc::new(drive) as Arc<dyn Drive>)
+                .collect(),
+            nodes: self.nodes.clone(),
+            standard: self.geometry,
+            reduced: self.geometry,
+            membership: Epoch::default(),
+        }
+    }
+
+    pub(crate) fn crash(&self) {
+        self.drives.iter().for_each(MemoryDrive::crash);
+    }
+}
+
+pub(crate) fn grant(store: &Store, epoch: u64) {
+    for slot in 0..Slot::COUNT {
+        store.grant(Slot::new(slot), Epoch::new(0, epoch));
+    }
+}
+
+pub(crate) fn put_params(size: usize) -> PutParams {
+    PutParams {
+        versioning: Versioning::Off,
+        preconditions: Preconditions::Unconditional,
+        size: size as u64,
+        class: StorageClass::Standard,
+        now: Timestamp::from_millis(1_700_000_000_000),
+    }
+}
+
+pub(crate) async fn try_put(
+    store: &Store,
+    name: &str,
+    put: &PutParams,
+    bytes: &[u8],
+) -> Result<PutOutput, Error> {
+    let mut body = ChunkedBody::new(bytes, 70_001);
+    let result = store.put(bucket(), &key(name), put, &mut body).await;
+    result.map_err(|error| match error {
+        WriteError::Store(error) => error,
+        WriteError::Body(error) => panic!("{error}"),
+    })
+}
+
+pub(crate) async fn put(store: &Store, name: &str, bytes: &[u8]) -> PutOutput {
+    let result = try_put(store, name, &put_params(bytes.len()), bytes).await;
+    result.unwrap_or_else(|error| panic!("put {name}: {error}"))
+}
+
+/// Writes if there is nothing.
+pub(crate) async fn put_if_absent(
+    store: &Store,
+    name: &str,
+    bytes: &[u8],
+) -> Result<PutOutput, Error> {
+    let put = PutParams {
+        preconditions: Preconditions::IfNoneMatch(EtagPattern::Any),
+        ..put_params(bytes.len())
+    };
+    try_put(store, name, &put, bytes).await
+}
+
+pub(crate) async fn find(store: &Store, name: &str) -> Result<StoredVersion, Error> {
+    store.find(bucket(), &key(name), None).await
+}
+
+pub(crate) async fn read_range(found: StoredVersion, range: ByteRange) -> Result<Vec<u8>, Error> {
+    let mut out = Vec::new();
+    let mut chunks = std::pin::pin!(found.stream(range));
+    while let Some(chunk) = chunks.next().await {
+        out.extend_from_slice(&chunk?);
+    }
+    Ok(out)
+}
+
+/// The whole object.
+pub(crate) async fn get(store: &Store, name: &str) -> Result<Vec<u8>, Error> {
+    get_version(store, name, None).await
+}
+
+pub(crate) async fn get_version(
+    store: &Store,
+    name: &str,
+    version: Option<VersionId>,
+) -> Result<Vec<u8>, Error> {
+    let found = store.find(bucket(), &key(name), version).await?;
+    let range = ByteRange::full(found.header.size);
+    read_range(found, range).await
+}
+
+pub(crate) async fn delete(store: &Store, name: &str) -> Result<DeleteOutput, Error> {
+    delete_version(store, name, Versioning::Off, None).await
+}
+
+pub(crate) async fn delete_version(
+    store: &Store,
+    name: &str,
+    versioning: Versioning,
+    version: Option<VersionId>,
+) -> Result<DeleteOutput, Error> {
+    let delete = DeleteParams {
+        versioning,
+        version,
+        preconditions: Preconditions::Unconditional,
+        now: Timestamp::from_millis(1_700_000_000_001),
+    };
+    store.delete(bucket(), &key(name), &delete).await
+}
+
+pub(crate) fn list_request(
+    prefix: &str,
+    delimiter: Option<&str>,
+    max_entries: usize,
+) -> ListRequest {
+    ListRequest {
+        bucket: bucket(),
+        prefix: prefix.to_owned(),
+        after: None,
+        delimiter: delimiter.map(str::to_owned),
+        max_entries,
+    }
+}
+
+/// All names, in one page.
+pub(crate) async fn list_keys(store: &Store) -> Vec<String> {
+    let page: ListPage = store.list(&list_request("", None, 10_000)).await.unwrap();
+    let names = page.entries.iter().map(|entry| entry.name().to_owned());
+    names.collect()
+}
+
+/// Runs a property's case as `start_paused` does for a test.
+pub(crate) fn in_paused_time(case: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
+    runtime.unwrap().block_on(case);
+}
+
+/// Long enough for every settle and late answer.
+pub(crate) async fn quiesce() {
+    tokio::time::sleep(Duration::from_secs(2)).await;
+}
+
+pub(crate) fn record_key(name: &str) -> Arc<RecordKey> {
+    Arc::new(RecordKey::object(bucket(), &key(name)))
+}
+
+pub(crate) fn slot_of(name: &str) -> Slot {
+    placement::locate(deployment(), bucket(), &key(name)).slot
+}
+
+/// The rows of a key on one drive.
+pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader> {
+    let request = RecordsRequest {
+        raise_fence: None,
+        slot: slot_of(name),
+        record_key: record_key(name),
+        selector: VersionSelector::All,
+    };
+    let records = drive.read_records(request).await.unwrap();
+    records.iter().map(|record| record.header).collect()
+}
+
+/// Flips a bit of what a drive holds of a key's bytes. `false` if it holds none.
+pub(crate) fn flip_bit(
+    drive: &MemoryDrive,
+    name: &str,
+    (created_seq, seq, data): (SequenceNumber, SequenceNumber, DataId),
+    offset: usize,
+) -> bool {
+    drive.corrupt_inline(&record_key(name), created_seq, seq, offset)
+        || drive.corrupt_shard(data, offset)
+}
+
+pub(crate) async fn record_id(
+    store: &Store,
+    name: &str,
+) -> (SequenceNumber, SequenceNumber, DataId) {
+    let header = find(store, name).await.unwrap().header;
+    (header.created_seq, header.seq, header.data_id)
+}
+
+/// Takes a drive offline that is none of these.
+pub(crate) fn fail_other_drive<'r>(
+    fixture: &'r Fixture,
+    excluded: &[&MemoryDrive],
+) -> &'r MemoryDrive {
+    let is_other = |drive: &&MemoryDrive| !excluded.iter().any(|it| std::ptr::eq(*it, *drive));
+    let other = fixture.drives.iter().find(is_other).unwrap();
+    other.inject_fault(Fault::Offline);
+    other
+}

@@ -1,0 +1,312 @@
+//! A new grant to the same process, between what a holder found and what it orders. Another holder
+//! had the slot in between, and what it did must stand.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{
+    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
+    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
+    WatermarkUpdate,
+};
+use parking_lot::Mutex;
+use store::{
+    DeleteParams, Error, EtagPattern, NoPeers, Preconditions, SetConfig, Store, Versioning,
+};
+use types::{DataId, Epoch};
+
+use crate::fixture::{
+    Fixture, bucket, content, deployment, get, grant, key, put, put_if_absent, put_params, quiesce,
+    try_put,
+};
+use crate::heal_scan::verified_drives;
+use crate::uploads::{abort, complete, create, now, part, parts, try_part, upload};
+
+type Hook = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// After which answer it happens.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum After {
+    Read,
+    Scan,
+}
+
+/// What happens once, before an answer arrives that was given before it.
+type HookSlot = Arc<Mutex<Option<(After, Hook)>>>;
+
+pub(crate) struct HookedDrive {
+    drive: MemoryDrive,
+    hook: HookSlot,
+    /// How late scans reach it.
+    scan_delay: Option<Duration>,
+}
+
+impl HookedDrive {
+    fn new(drive: &MemoryDrive, hook: &HookSlot) -> Self {
+        Self {
+            drive: drive.clone(),
+            hook: Arc::clone(hook),
+            scan_delay: None,
+        }
+    }
+
+    pub(crate) fn with_scan_delay(drive: &MemoryDrive, delay: Duration) -> Self {
+        Self {
+            scan_delay: Some(delay),
+            ..Self::new(drive, &HookSlot::default())
+        }
+    }
+
+    fn intercept<T: Send + 'static>(
+        &self,
+        after: After,
+        response: DriveFuture<T>,
+    ) -> DriveFuture<T> {
+        let hook = Arc::clone(&self.hook);
+        Box::pin(async move {
+            let response = response.await;
+            let event = hook.lock().take_if(|(trigger, _)| *trigger == after);
+            if let Some((_, event)) = event {
+                event.await;
+            }
+            response
+        })
+    }
+}
+
+impl Drive for HookedDrive {
+    fn identity(&self) -> Identity {
+        self.drive.identity()
+    }
+    fn status(&self) -> Status {
+        self.drive.status()
+    }
+    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+        self.drive.commit(commit)
+    }
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.intercept(After::Read, self.drive.read_records(request))
+    }
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        let Some(delay) = self.scan_delay else {
+            return self.intercept(After::Scan, self.drive.scan(scan));
+        };
+        let drive = self.drive.clone();
+        Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            drive.scan(scan).await
+        })
+    }
+    fn mark_committed(&self, settles: WatermarkUpdate) {
+        self.drive.mark_committed(settles);
+    }
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.drive.discard(discard)
+    }
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        self.drive.stage(data, record_key)
+    }
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        self.drive.read_shards(files)
+    }
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        self.drive.meta_write(writes)
+    }
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        self.drive.meta_scan(prefix)
+    }
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        self.drive.log_positions()
+    }
+}
+
+/// Two processes on the same drives.
+struct Case {
+    store: Arc<Store>,
+    other: Arc<Store>,
+    hook: HookSlot,
+}
+
+impl Case {
+    fn new() -> Self {
+        let (fixture, hook) = (Fixture::new(2, 2), HookSlot::default());
+        let hooked =
+            |drive: &MemoryDrive| Arc::new(HookedDrive::new(drive, &hook)) as Arc<dyn Drive>;
+        let config = SetConfig {
+            deployment: deployment(),
+            pool: 0,
+            drives: fixture.drives.iter().map(hooked).collect(),
+            nodes: Vec::new(),
+            standard: fixture.geometry,
+            reduced: fixture.geometry,
+            membership: Epoch::default(),
+        };
+        let store = Store::new(deployment(), vec![config], Arc::new(NoPeers));
+        grant(&store, 1);
+        Self {
+            store: Arc::new(store),
+            other: fixture.store(2),
+            hook,
+        }
+    }
+
+    /// The other process does something under its lease, then the first one is granted another.
+    fn interleave<F>(&self, after: After, action: impl FnOnce(Arc<Store>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (store, action) = (Arc::clone(&self.store), action(Arc::clone(&self.other)));
+        let event = async move {
+            action.await;
+            grant(&store, 3);
+        };
+        *self.hook.lock() = Some((after, Box::pin(event)));
+    }
+
+    /// What is there is settled, so that a read quorum alone decides.
+    async fn interleave_overwrite(&self) {
+        quiesce().await;
+        self.interleave(After::Read, |other| async move {
+            put(&other, "k", b"other").await;
+        });
+    }
+
+    async fn assert_other_write_wins<T: std::fmt::Debug>(&self, result: Result<T, Error>) {
+        assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+        assert!(self.hook.lock().is_none(), "it happened");
+        quiesce().await;
+        assert_eq!(get(&self.store, "k").await.unwrap(), b"other");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditional_put_fails_when_lease_changes_after_read() {
+    let case = Case::new();
+    case.interleave_overwrite().await;
+    let result = put_if_absent(&case.store, "k", b"mine").await;
+    case.assert_other_write_wins(result).await;
+    // Now it decides and orders by the same lease.
+    let mut put = put_params(3);
+    put.preconditions = Preconditions::IfMatch(EtagPattern::Any);
+    try_put(&case.store, "k", &put, b"new").await.unwrap();
+    assert_eq!(get(&case.store, "k").await.unwrap(), b"new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn delete_fails_when_lease_changes_after_read() {
+    let case = Case::new();
+    let etag = put(&case.store, "k", b"mine").await.etag;
+    case.interleave_overwrite().await;
+    let delete = DeleteParams {
+        versioning: Versioning::Off,
+        version: None,
+        preconditions: Preconditions::IfMatch(EtagPattern::OneOf(vec![etag.to_string()])),
+        now: now(),
+    };
+    let result = case.store.delete(bucket(), &key("k"), &delete).await;
+    case.assert_other_write_wins(result).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tag_update_fails_when_lease_changes_after_read() {
+    for size in [100, 200 << 10] {
+        let case = Case::new();
+        put(&case.store, "k", &content(size, 1)).await;
+        case.interleave_overwrite().await;
+        let tags = vec![("tag".to_owned(), "a".to_owned())];
+        let result = case.store.set_tags(bucket(), &key("k"), None, tags).await;
+        case.assert_other_write_wins(result).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_part_fails_when_lease_changes_after_read() {
+    let case = Case::new();
+    let id = create(&case.store, "k").await.unwrap();
+    part(&case.store, "k", id, 1, b"part").await;
+    quiesce().await;
+    case.interleave(After::Read, move |other| async move {
+        abort(&other, "k", id).await.unwrap();
+        put(&other, "k", b"other").await;
+    });
+    let result = try_part(&case.store, "k", id, 2, b"late").await;
+    case.assert_other_write_wins(result).await;
+    assert_eq!(parts(&case.store, "k", id).await, Ok(vec![]));
+}
+
+/// The parts were looked at, and then the other one gave the upload up.
+#[tokio::test(start_paused = true)]
+async fn completion_fails_when_lease_changes_after_read() {
+    let case = Case::new();
+    let id = create(&case.store, "k").await.unwrap();
+    let selected = vec![part(&case.store, "k", id, 1, b"part").await];
+    quiesce().await;
+    case.interleave(After::Scan, move |other| async move {
+        abort(&other, "k", id).await.unwrap();
+        put(&other, "k", b"other").await;
+        quiesce().await;
+    });
+    let result = complete(&case.store, "k", id, selected).await;
+    // Some drives are looked at after it was given up: that its parts are gone is true as well.
+    let gone = |error| match error {
+        Error::InvalidPart(1) => Error::Unavailable(store::Cause::LeaseholderUnreachable),
+        error => error,
+    };
+    case.assert_other_write_wins(result.map_err(gone)).await;
+    let gone = upload(&case.store, "k", id).await;
+    assert_eq!(gone.err(), Some(Error::NoSuchUpload));
+}
+
+/// What a drive said before it was rebuilt is no vote, though it votes by the time that is heard.
+/// Fails if only the standing at that time counts: with the one drive that lacks the object there is
+/// then a quorum that denies it.
+#[tokio::test(start_paused = true)]
+async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
+    let (fixture, hook) = (Fixture::new(2, 2), HookSlot::default());
+    let store = fixture.store(1);
+    fixture.drives[3].inject_fault(Fault::Offline);
+    put(&store, "k", b"x").await;
+    quiesce().await;
+    fixture.drives[0].wipe();
+    fixture.drives[0].inject_fault(Fault::Rebuilding);
+    let hooked = HookedDrive::new(&fixture.drives[0], &hook);
+    let others = fixture.drives[1..].iter().cloned();
+    let others = others.map(|drive| Arc::new(drive) as Arc<dyn Drive>);
+    let config = SetConfig {
+        deployment: deployment(),
+        pool: 0,
+        drives: std::iter::once(Arc::new(hooked) as _)
+            .chain(others)
+            .collect(),
+        nodes: Vec::new(),
+        standard: fixture.geometry,
+        reduced: fixture.geometry,
+        membership: Epoch::default(),
+    };
+    let reader = Store::new(deployment(), vec![config], Arc::new(NoPeers));
+    let drives = fixture.drives.clone();
+    let only_last = move || {
+        drives[3].clear_fault(Fault::Offline);
+        drives[1..3]
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::Offline));
+    };
+    only_last();
+    let drives = fixture.drives.clone();
+    let rebuilt = async move {
+        drives[3].inject_fault(Fault::Offline);
+        drives[1..3]
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::Offline));
+        assert!(verified_drives(&store).await.contains(&0));
+        drives[0].clear_fault(Fault::Rebuilding);
+        only_last();
+    };
+    *hook.lock() = Some((After::Read, Box::pin(rebuilt)));
+    let read = get(&reader, "k").await;
+    assert!(hook.lock().is_none(), "it happened");
+    assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
+}

@@ -1,0 +1,667 @@
+//! Keys whose slot moves from one pool to another, while clients go on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use drive::{Fault, MemoryDrive};
+use store::{
+    Error, EtagPattern, HealDepth, ListRequest, ListedVersion, NoPeers, Preconditions, PutParams,
+    SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
+};
+use tokio::sync::Notify;
+use types::{RecordKind, VersionId};
+
+use crate::fixture::{
+    Fixture, bucket, content, delete, delete_version, deployment, fail_other_drive, find, get,
+    get_version, grant, headers, key, list_keys, list_request, put, put_params, quiesce,
+    record_key, slot_of, try_put,
+};
+use crate::heal_scan::run_scan;
+use crate::upload_crashes::{crashing_set, crashing_store};
+use crate::uploads::{abort, complete, create, part, parts};
+
+/// Two pools of one set each.
+struct TwoPools {
+    old: Fixture,
+    new: Fixture,
+}
+
+/// What is stored: of each key the versions, the newest first.
+type Model = BTreeMap<&'static str, Vec<(VersionId, Vec<u8>)>>;
+
+fn all_slots_in(pool: u16, migrating_from: Option<u16>) -> Vec<SlotPool> {
+    vec![
+        SlotPool {
+            pool,
+            migrating_from
+        };
+        1024
+    ]
+}
+
+impl TwoPools {
+    fn new() -> Self {
+        Self {
+            old: Fixture::new(2, 2),
+            new: Fixture::new(2, 1),
+        }
+    }
+
+    fn store(&self, epoch: u64, slot_pools: &[SlotPool]) -> Store {
+        let sets = vec![self.old.set_config(0), self.new.set_config(1)];
+        let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+        store.set_slot_pools(slot_pools);
+        grant(&store, epoch);
+        store
+    }
+
+    /// Versions of all kinds, in the old pool alone.
+    async fn fill(&self) -> Model {
+        let store = self.store(1, &[]);
+        let mut model = Model::new();
+        for (name, size) in [("empty", 0), ("small", 99), ("file", 200 << 10)] {
+            put(&store, name, &content(size, 7)).await;
+            model.insert(name, vec![(VersionId::Null, content(size, 7))]);
+        }
+        for seed in 0..3 {
+            write(&store, &mut model, "versions", seed).await;
+        }
+        let id = create(&store, "parts").await.unwrap();
+        let two = vec![
+            part(&store, "parts", id, 1, &content(140 << 10, 1)).await,
+            part(&store, "parts", id, 4, b"end").await,
+        ];
+        complete(&store, "parts", id, two).await.unwrap();
+        let full_content = [content(140 << 10, 1), b"end".to_vec()].concat();
+        model.insert("parts", vec![(VersionId::Null, full_content)]);
+        put(&store, "gone", b"gone").await;
+        delete(&store, "gone").await.unwrap();
+        quiesce().await;
+        model
+    }
+
+    /// Whether a pool has nothing alive of a key, as all of its drives say.
+    async fn is_absent(fixture: &Fixture, name: &str) -> bool {
+        for drive in &fixture.drives {
+            let heads = headers(drive, name).await;
+            let versions: BTreeMap<_, _> = heads.iter().rev().map(|it| (it.version, it)).collect();
+            if versions
+                .values()
+                .any(|header| header.kind != RecordKind::Tombstone)
+            {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+fn versioned(size: usize) -> PutParams {
+    PutParams {
+        versioning: Versioning::Enabled,
+        ..put_params(size)
+    }
+}
+
+/// Writes a version, every other one of them into files.
+async fn write(store: &Store, model: &mut Model, name: &'static str, seed: u64) {
+    let bytes = content(
+        if seed.is_multiple_of(2) {
+            50
+        } else {
+            150 << 10
+        },
+        seed,
+    );
+    let written = try_put(store, name, &versioned(bytes.len()), &bytes).await;
+    let version = written.unwrap().version;
+    model.entry(name).or_default().insert(0, (version, bytes));
+}
+
+async fn check(store: &Store, model: &Model, label: &str) {
+    for (name, versions) in model {
+        let current = versions.first().map(|(_, bytes)| bytes.clone());
+        let actual = get(store, name).await;
+        assert!(
+            actual == current.ok_or(Error::NoSuchKey),
+            "{label}: {name} {:?}",
+            actual.err()
+        );
+        for (id, bytes) in versions {
+            let actual = get_version(store, name, Some(*id)).await;
+            assert!(
+                actual.as_ref() == Ok(bytes),
+                "{label}: {name} {id} {:?}",
+                actual.err()
+            );
+        }
+        let request = VersionsRequest {
+            keys: ListRequest {
+                prefix: (*name).to_owned(),
+                ..list_request("", None, 100)
+            },
+            after_version: None,
+        };
+        let page = store.list_versions(&request).await.unwrap();
+        let listed = page.entries.iter().map(|entry| match entry {
+            ListedVersion::Version { header, .. } => header.version,
+            ListedVersion::Prefix(prefix) => panic!("{prefix}"),
+        });
+        let expected = versions.iter().map(|(id, _)| *id);
+        assert!(listed.eq(expected), "{label}: {name} {:?}", page.entries);
+    }
+    let live = model.iter().filter(|(_, versions)| !versions.is_empty());
+    let live: Vec<&str> = live.map(|(name, _)| *name).collect();
+    assert_eq!(list_keys(store).await, live, "{label}");
+}
+
+/// Moves keys until nothing is left to move.
+async fn migrate_all(store: &Store, label: &str) {
+    for _ in 0..5 {
+        if store
+            .run_migration_pass(&|| true)
+            .await
+            .finished_slots
+            .len()
+            == 1024
+        {
+            return;
+        }
+        quiesce().await;
+        run_scan(store, HealDepth::Records).await;
+    }
+    panic!("{label}: {:?}", store.run_migration_pass(&|| true).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn migration_is_transparent_to_clients() {
+    let pools = TwoPools::new();
+    let mut model = pools.fill().await;
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    check(&store, &model, "before").await;
+    // What is there is changed there; what is new begins in the new home.
+    write(&store, &mut model, "versions", 9).await;
+    write(&store, &mut model, "fresh", 1).await;
+    assert!(TwoPools::is_absent(&pools.new, "versions").await);
+    assert!(TwoPools::is_absent(&pools.old, "fresh").await);
+    check(&store, &model, "under way").await;
+    let first = store.run_migration_pass(&|| true).await;
+    assert_eq!((first.moved, first.remaining), (5, 0), "in one pass");
+    check(&store, &model, "moved").await;
+    migrate_all(&store, "all").await;
+    check(&store, &model, "moved").await;
+    for name in model.keys() {
+        assert!(TwoPools::is_absent(&pools.old, name).await, "{name}");
+    }
+    write(&store, &mut model, "versions", 10).await;
+    write(&store, &mut model, "small", 11).await;
+    check(&store, &model, "changed").await;
+    drop(store);
+    let store = pools.store(3, &all_slots_in(1, None));
+    check(&store, &model, "ended").await;
+    for _ in 0..3 {
+        quiesce().await;
+        run_scan(&store, HealDepth::Records).await;
+    }
+    assert!(run_scan(&store, HealDepth::Shards).await.is_healed());
+    assert!(
+        pools
+            .old
+            .drives
+            .iter()
+            .all(|drive| drive.files().is_empty())
+    );
+    for drive in &pools.old.drives {
+        assert!(headers(drive, "versions").await.is_empty(), "collected");
+    }
+}
+
+/// Fails if the version lists the files that its part had before it was coded anew.
+#[tokio::test]
+async fn migration_survives_target_drive_failure_while_copying_parts() {
+    let pools = TwoPools::new();
+    let (before, bytes) = (pools.store(1, &[]), content(3_000, 1));
+    let id = create(&before, "k").await.unwrap();
+    let only = part(&before, "k", id, 1, &bytes).await;
+    complete(&before, "k", id, vec![only]).await.unwrap();
+    drop(before);
+    let (store, drives) = (pools.store(2, &all_slots_in(1, Some(0))), &pools.new.drives);
+    drives[2].inject_fault(Fault::LateCommits);
+    let fail_drive = async {
+        while drives[0].files().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        drives[2].inject_fault(Fault::Offline);
+        drives[2].crash();
+    };
+    let (stats, ()) = tokio::join!(store.run_migration_pass(&|| true), fail_drive);
+    assert_eq!(stats.moved, 1);
+    assert_eq!(find(&store, "k").await.unwrap().header.geometry.parity(), 2);
+    assert_eq!(get(&store, "k").await, Ok(bytes));
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_upload_keeps_key_in_source_pool() {
+    let pools = TwoPools::new();
+    let before = pools.store(1, &[]);
+    let (done, aborted) = (
+        create(&before, "a").await.unwrap(),
+        create(&before, "b").await.unwrap(),
+    );
+    let first = part(&before, "a", done, 1, &content(140 << 10, 1)).await;
+    drop(before);
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    assert_eq!(
+        store
+            .run_migration_pass(&|| true)
+            .await
+            .finished_slots
+            .len(),
+        1022
+    );
+    put(&store, "a", &content(200 << 10, 3)).await;
+    assert!(
+        TwoPools::is_absent(&pools.new, "a").await,
+        "all of a key is in one pool"
+    );
+    let second = part(&store, "a", done, 2, b"end").await;
+    complete(&store, "a", done, vec![first, second])
+        .await
+        .unwrap();
+    abort(&store, "b", aborted).await.unwrap();
+    quiesce().await;
+    migrate_all(&store, "uploads").await;
+    let full_content = [content(140 << 10, 1), b"end".to_vec()].concat();
+    assert!(get(&store, "a").await == Ok(full_content));
+    assert!(TwoPools::is_absent(&pools.old, "a").await);
+}
+
+/// How many uploads a list shows.
+async fn open_uploads(store: &Store) -> usize {
+    let request = UploadsRequest {
+        bucket: bucket(),
+        prefix: String::new(),
+        after: None,
+        delimiter: None,
+        max_entries: 10,
+    };
+    store.list_uploads(&request).await.unwrap().entries.len()
+}
+
+/// Fails if any open upload in the old home draws its key back there.
+#[tokio::test(start_paused = true)]
+async fn interrupted_upload_creation_does_not_hide_later_upload() {
+    let (pools, bytes) = (TwoPools::new(), content(200 << 10, 1));
+    // It reaches two drives of four: enough to be finished, and not those that a scan asks first.
+    let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
+    let created = tokio::time::timeout(Duration::from_secs(30), create(&before, "k")).await;
+    assert!(!matches!(created, Ok(Ok(_))));
+    drop(before);
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let id = create(&store, "k").await.unwrap();
+    assert_eq!(open_uploads(&store).await, 1);
+    pools.old.drives[0].inject_fault(Fault::Offline);
+    assert_eq!(open_uploads(&store).await, 2, "the first one shows");
+    pools.old.drives[0].clear_fault(Fault::Offline);
+    let only = part(&store, "k", id, 1, &bytes).await;
+    complete(&store, "k", id, vec![only]).await.unwrap();
+    assert!(get(&store, "k").await == Ok(bytes));
+    // Nor does it draw the bytes of a write away from the object.
+    let bytes = content(200 << 10, 2);
+    put(&store, "k", &bytes).await;
+    migrate_all(&store, "k").await;
+    assert_eq!(open_uploads(&store).await, 0);
+    assert!(get(&store, "k").await == Ok(bytes));
+}
+
+/// Fails if a move ends that saw no object, and a page later no open upload.
+#[tokio::test(start_paused = true)]
+async fn upload_completed_behind_migration_scan_is_moved() {
+    let pools = TwoPools::new();
+    let before = pools.store(1, &[]);
+    let id = create(&before, "a").await.unwrap();
+    let only = part(&before, "a", id, 1, b"bytes").await;
+    let names = (0..1_200).map(|number| format!("b{number}"));
+    for name in names.filter(|name| slot_of(name) != slot_of("a")) {
+        put(&before, &name, b"").await;
+    }
+    quiesce().await;
+    drop(before);
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let pass_started = Notify::new();
+    let should_continue = || {
+        pass_started.notify_one();
+        true
+    };
+    let client = async {
+        pass_started.notified().await;
+        complete(&store, "a", id, vec![only]).await.unwrap();
+    };
+    let (stats, ()) = tokio::join!(store.run_migration_pass(&should_continue), client);
+    let has_ended = stats
+        .finished_slots
+        .iter()
+        .any(|(slot, _)| *slot == slot_of("a"));
+    assert!(!has_ended || TwoPools::is_absent(&pools.old, "a").await);
+    migrate_all(&store, "the rest").await;
+    assert!(TwoPools::is_absent(&pools.old, "a").await);
+    assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
+}
+
+/// Fails if a drive that sees again behind its damage is taken to have shown all.
+#[tokio::test(start_paused = true)]
+async fn migration_does_not_finish_after_scan_with_gaps() {
+    let pools = TwoPools::new();
+    let before = pools.store(1, &[]);
+    for name in ["a", "b"] {
+        put(&before, name, b"bytes").await;
+    }
+    quiesce().await;
+    let drive = &pools.old.drives[0];
+    let header = headers(drive, "a").await[0];
+    assert!(drive.corrupt_index_entry(&record_key("a"), header.created_seq, header.seq));
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    assert!(
+        store
+            .run_migration_pass(&|| true)
+            .await
+            .finished_slots
+            .is_empty()
+    );
+    migrate_all(&store, "healed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn preconditions_are_checked_in_both_pools() {
+    let pools = TwoPools::new();
+    pools.fill().await;
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    put(&store, "fresh", b"fresh").await;
+    let preconditions = Preconditions::IfMatch(EtagPattern::Any);
+    for name in ["small", "fresh"] {
+        assert_eq!(
+            store
+                .check_preconditions(bucket(), &key(name), &preconditions)
+                .await,
+            Ok(())
+        );
+    }
+    let gone = store
+        .check_preconditions(bucket(), &key("gone"), &preconditions)
+        .await;
+    assert_eq!(gone, Err(Error::NoSuchKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pool_map_change_during_listing_omits_no_upload_or_part() {
+    let pools = TwoPools::new();
+    let ahead = pools.store(1, &all_slots_in(1, None));
+    let id = create(&ahead, "a").await.unwrap();
+    let first = part(&ahead, "a", id, 1, b"first").await;
+    quiesce().await;
+    drop(ahead);
+    let store = pools.store(2, &all_slots_in(0, None));
+    let old = &pools.old.drives;
+    old.iter()
+        .for_each(|drive| drive.inject_fault(Fault::Stall));
+    let update_map = async {
+        store.set_slot_pools(&all_slots_in(1, Some(0)));
+        old.iter().for_each(|drive| drive.clear_fault(Fault::Stall));
+    };
+    let (open, listed, ()) = tokio::join!(open_uploads(&store), parts(&store, "a", id), update_map);
+    assert_eq!(open, 1);
+    assert_eq!(listed, Ok(vec![first]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_migration_tombstone_is_harmless_after_copy_is_rolled_back() {
+    for size in [99, 200 << 10] {
+        let (pools, bytes) = (TwoPools::new(), content(size, 1));
+        put(&pools.store(1, &[]), "k", &bytes).await;
+        quiesce().await;
+        // The copy reaches its three drives, the tombstone one.
+        let slot_pools = all_slots_in(1, Some(0));
+        interrupt_move(&pools, &slot_pools, 4).await;
+        let marked = drives_with(&pools.old, RecordKind::Tombstone).await;
+        assert_eq!(marked.len(), 1);
+        marked[0].inject_fault(Fault::Offline);
+        let new = PutParams {
+            preconditions: Preconditions::IfNoneMatch(EtagPattern::Any),
+            ..put_params(1)
+        };
+        let rejected = try_put(&pools.store(3, &slot_pools), "k", &new, b"x").await;
+        assert_eq!(rejected.err(), Some(Error::PreconditionFailed));
+        assert!(TwoPools::is_absent(&pools.new, "k").await);
+        marked[0].clear_fault(Fault::Offline);
+        let store = pools.store(4, &slot_pools);
+        migrate_all(&store, "k").await;
+        assert!(get(&store, "k").await == Ok(bytes), "{size}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
+    let pools = TwoPools::new();
+    put(&pools.store(1, &all_slots_in(1, None)), "k", b"first").await;
+    quiesce().await;
+    // The copy reaches two drives of four: enough to be finished, and few enough to be missed.
+    interrupt_move(&pools, &all_slots_in(0, Some(1)), 2).await;
+    let offline = drives_with(&pools.old, RecordKind::Object).await;
+    assert_eq!(offline.len(), 2);
+    offline
+        .iter()
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    let reversed = all_slots_in(1, Some(0));
+    let written = try_put(&pools.store(3, &reversed), "k", &put_params(6), b"second").await;
+    offline
+        .iter()
+        .for_each(|drive| drive.clear_fault(Fault::Offline));
+    let store = pools.store(4, &reversed);
+    let acknowledged = if written.is_ok() { "second" } else { "first" };
+    // Before a mover clears up, and so that any two of the drives that are left show the copy.
+    let without = fail_other_drive(&pools.old, &offline);
+    assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+    without.clear_fault(Fault::Offline);
+    migrate_all(&store, "k").await;
+    assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
+    let pools = TwoPools::new();
+    let store = pools.store(1, &all_slots_in(1, None));
+    try_put(&store, "k", &versioned(3), b"old").await.unwrap();
+    let marked = delete_version(&store, "k", Versioning::Enabled, None).await;
+    assert!(marked.is_ok());
+    quiesce().await;
+    // The marker's copy reaches all four drives, the object's two.
+    interrupt_move(&pools, &all_slots_in(0, Some(1)), 6).await;
+    let with_copy = drives_with(&pools.old, RecordKind::Object).await;
+    assert_eq!(with_copy.len(), 2);
+    with_copy[0].inject_fault(Fault::Offline);
+    let reversed = all_slots_in(1, Some(0));
+    pools.store(3, &reversed).run_migration_pass(&|| true).await;
+    with_copy[0].clear_fault(Fault::Offline);
+    fail_other_drive(&pools.old, &with_copy);
+    let got = get(&pools.store(4, &reversed), "k").await;
+    assert!(matches!(got, Err(Error::DeleteMarker { .. })), "{got:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_put_does_not_separate_key_from_its_upload() {
+    let (pools, slot_pools) = (TwoPools::new(), all_slots_in(1, Some(0)));
+    let wait = Duration::from_secs(30);
+    let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
+    let _ = tokio::time::timeout(wait, create(&before, "k")).await;
+    drop(before);
+    // The begin stays hidden, and the put reaches two drives of the new home.
+    let write_budget = Arc::new(AtomicUsize::new(2));
+    let sets = [(&pools.old, 0), (&pools.new, 1)];
+    let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
+    let writer = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
+    writer.set_slot_pools(&slot_pools);
+    grant(&writer, 2);
+    let _ = tokio::time::timeout(wait, try_put(&writer, "k", &put_params(3), b"cut")).await;
+    drop(writer);
+    let with_copy = drives_with(&pools.new, RecordKind::Object).await;
+    assert_eq!(with_copy.len(), 2);
+    let offline = [with_copy[0], &pools.old.drives[0]];
+    offline
+        .iter()
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    let id = create(&pools.store(3, &slot_pools), "k").await.unwrap();
+    with_copy[0].clear_fault(Fault::Offline);
+    let store = pools.store(4, &slot_pools);
+    let only = part(&store, "k", id, 1, b"x").await;
+    complete(&store, "k", id, vec![only]).await.unwrap();
+}
+
+/// Has a mover of epoch 2 die over the one key, after so many commits on single drives.
+async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
+    let write_budget = Arc::new(AtomicUsize::new(commits));
+    let sets = [(&pools.old, 0), (&pools.new, 1)];
+    let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
+    let mover = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
+    mover.set_slot_pools(slot_pools);
+    grant(&mover, 2);
+    assert_eq!(mover.run_migration_pass(&|| true).await.remaining, 1);
+}
+
+/// The drives that have a row of this kind of the key `k`.
+async fn drives_with(fixture: &Fixture, kind: RecordKind) -> Vec<&MemoryDrive> {
+    let mut matching = Vec::new();
+    for drive in &fixture.drives {
+        if headers(drive, "k").await.iter().any(|it| it.kind == kind) {
+            matching.push(drive);
+        }
+    }
+    matching
+}
+
+/// What comes after a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AfterCrash {
+    Nothing,
+    /// Every key is written again, or gets another version.
+    Write,
+    /// Every key is deleted, or loses its oldest version.
+    Delete,
+    /// The keys are wanted where they were.
+    Reverse,
+}
+
+#[tokio::test(start_paused = true)]
+async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
+    // A read quorum need not meet the drives that get something late.
+    let late: [(&[usize], &[usize]); 2] = [(&[], &[]), (&[3], &[2])];
+    for action in [
+        AfterCrash::Nothing,
+        AfterCrash::Write,
+        AfterCrash::Delete,
+        AfterCrash::Reverse,
+    ] {
+        for (late_old, late_new) in late {
+            for writes in (0..).step_by(11) {
+                let label = format!("{action:?} after {writes} writes, {late_new:?}");
+                if run_interrupted_migration(writes, late_old, late_new, action, &label).await {
+                    assert!(writes > 60, "{label}");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Says whether the process lived to the end of the move.
+async fn run_interrupted_migration(
+    writes: usize,
+    late_old: &[usize],
+    late_new: &[usize],
+    action: AfterCrash,
+    label: &str,
+) -> bool {
+    let pools = TwoPools::new();
+    let mut model = pools.fill().await;
+    let write_budget = Arc::new(AtomicUsize::new(writes));
+    let sets = vec![
+        crashing_set(&pools.old, 0, &write_budget, late_old),
+        crashing_set(&pools.new, 1, &write_budget, late_new),
+    ];
+    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    store.set_slot_pools(&all_slots_in(1, Some(0)));
+    grant(&store, 2);
+    let stats = store.run_migration_pass(&|| true).await;
+    quiesce().await;
+    let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
+    drop(store);
+    pools.old.crash();
+    pools.new.crash();
+    // The drives that got something late are not met by the next process at first.
+    let offline: Vec<_> = late_new
+        .iter()
+        .map(|drive_index| &pools.new.drives[*drive_index])
+        .collect();
+    offline
+        .iter()
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    let slot_pools = match action {
+        AfterCrash::Reverse => all_slots_in(0, Some(1)),
+        _ => all_slots_in(1, Some(0)),
+    };
+    let store = pools.store(3, &slot_pools);
+    check(&store, &model, label).await;
+    let all: Vec<&'static str> = model.keys().copied().collect();
+    for name in all {
+        match action {
+            AfterCrash::Nothing | AfterCrash::Reverse => {}
+            AfterCrash::Write if name == "versions" => write(&store, &mut model, name, 20).await,
+            AfterCrash::Write => {
+                put(&store, name, b"again").await;
+                model.insert(name, vec![(VersionId::Null, b"again".to_vec())]);
+            }
+            AfterCrash::Delete => {
+                let (oldest, _) = model.get_mut(name).unwrap().pop().unwrap();
+                let gone = delete_version(&store, name, Versioning::Enabled, Some(oldest)).await;
+                gone.unwrap();
+            }
+        }
+    }
+    check(&store, &model, label).await;
+    offline
+        .iter()
+        .for_each(|drive| drive.clear_fault(Fault::Offline));
+    quiesce().await;
+    check(&store, &model, label).await;
+    migrate_all(&store, label).await;
+    check(&store, &model, label).await;
+    drop(store);
+    let store = pools.store(4, &all_slots_in(slot_pools[0].pool, None));
+    check(&store, &model, label).await;
+    assert!(
+        !survived || (stats.moved, stats.remaining) == (5, 0),
+        "{label}: {stats:?}"
+    );
+    survived
+}
+
+/// Fails if both sets give a key the same order: a later bar that names the one would vouch for the other.
+#[tokio::test(start_paused = true)]
+async fn version_in_target_is_sequenced_after_barrier_in_source() {
+    let pools = TwoPools::new();
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    pools.old.drives[1].inject_fault(Fault::Offline);
+    put(&store, "k", b"fresh").await;
+    quiesce().await;
+    let barrier = headers(&pools.old.drives[0], "k").await[0];
+    let object = headers(&pools.new.drives[0], "k").await[0];
+    assert_eq!(
+        (barrier.kind, object.kind),
+        (RecordKind::Tombstone, RecordKind::Object)
+    );
+    assert!(
+        barrier.created_seq < object.created_seq,
+        "{barrier:?} {object:?}"
+    );
+}

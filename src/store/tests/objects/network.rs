@@ -1,0 +1,135 @@
+//! The roads between several stores: ledgers that say who holds which slot, some of them late, and
+//! messages that may be refused or lose their answer.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use store::{ForwardError, ForwardFuture, ForwardTransport, Store};
+use types::{Epoch, Slot};
+
+/// What becomes of an errand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestOutcome {
+    Delivered,
+    /// It is done, and nobody hears of it.
+    ResponseLost,
+    Rejected,
+}
+
+type OutcomeFn = Box<dyn FnMut() -> RequestOutcome + Send>;
+
+/// What all nodes share.
+pub(crate) struct Network {
+    stores: Mutex<Vec<Weak<Store>>>,
+    /// Who holds a slot since when, as a node read it in the ledger.
+    leases: Mutex<HashMap<(usize, Slot), (u64, usize)>>,
+    outcomes: Mutex<OutcomeFn>,
+    /// A seat that was taken, of which nobody was told yet.
+    pending_admission: Mutex<Option<Epoch>>,
+}
+
+impl Network {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            stores: Mutex::default(),
+            leases: Mutex::default(),
+            outcomes: Mutex::new(Box::new(|| RequestOutcome::Delivered)),
+            pending_admission: Mutex::default(),
+        })
+    }
+
+    /// The way from a node.
+    pub(crate) fn transport(self: &Arc<Self>, node: usize) -> Arc<dyn ForwardTransport> {
+        let network = Arc::clone(self);
+        Arc::new(NodeTransport { network, node })
+    }
+
+    /// The nodes, in order.
+    pub(crate) fn connect(&self, stores: &[Arc<Store>]) {
+        *self.stores.lock() = stores.iter().map(Arc::downgrade).collect();
+    }
+
+    pub(crate) fn set_outcomes(&self, outcomes: impl FnMut() -> RequestOutcome + Send + 'static) {
+        *self.outcomes.lock() = Box::new(outcomes);
+    }
+
+    pub(crate) fn set_pending_admission(&self, membership: Epoch) {
+        *self.pending_admission.lock() = Some(membership);
+    }
+
+    /// A node's ledger gives a slot to a holder. Its store was not told yet.
+    pub(crate) fn set_route(&self, node: usize, slot: Slot, leaseholder: usize, epoch: u64) {
+        let mut leases = self.leases.lock();
+        let known = leases.entry((node, slot)).or_default();
+        *known = (epoch, leaseholder).max(*known);
+    }
+
+    /// A node hears who holds a slot since then.
+    pub(crate) fn apply_grant(&self, node: usize, slot: Slot, leaseholder: usize, epoch: u64) {
+        self.set_route(node, slot, leaseholder, epoch);
+        let Some(store) = self.store(node) else {
+            return;
+        };
+        match leaseholder == node {
+            true => store.grant(slot, Epoch::new(0, epoch)),
+            false => store.observe_remote_grant(slot, Epoch::new(0, epoch)),
+        }
+    }
+
+    fn store(&self, node: usize) -> Option<Arc<Store>> {
+        self.stores.lock().get(node)?.upgrade()
+    }
+
+    /// Brings an errand to a node. What is done there is done whoever waits for it.
+    fn deliver(&self, node: usize, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+        let (store, outcome) = (self.store(node), (self.outcomes.lock())());
+        Box::pin(async move {
+            let store = store.filter(|_| outcome != RequestOutcome::Rejected);
+            let store = store.ok_or_else(|| ForwardError::NotExecuted("refused".into()))?;
+            let response = tokio::spawn(async move {
+                store
+                    .handle_forwarded(store.decode_forwarded(request))
+                    .await
+            })
+            .await;
+            let response = response
+                .ok()
+                .filter(|_| outcome == RequestOutcome::Delivered);
+            response.ok_or_else(|| ForwardError::OutcomeUnknown("unheard".into()))
+        })
+    }
+}
+
+struct NodeTransport {
+    network: Arc<Network>,
+    node: usize,
+}
+
+impl ForwardTransport for NodeTransport {
+    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+        let (_, leaseholder) = self.network.leases.lock()[&(self.node, slot)];
+        match leaseholder == self.node {
+            true => Box::pin(async { Err(ForwardError::NotExecuted("not taken over yet".into())) }),
+            false => self.network.deliver(leaseholder, request),
+        }
+    }
+
+    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+        let nodes = 0..self.network.stores.lock().len();
+        let others = nodes.filter(|node| *node != self.node);
+        let responses = others.map(|node| self.network.deliver(node, request.clone()));
+        Box::pin(join_all(responses.collect::<Vec<_>>()))
+    }
+
+    fn catch_up(&self) -> ForwardFuture<bool> {
+        if let Some(membership) = *self.network.pending_admission.lock()
+            && let Some(store) = self.network.store(self.node)
+        {
+            store.admit_drive(0, 0, membership);
+        }
+        Box::pin(async { true })
+    }
+}

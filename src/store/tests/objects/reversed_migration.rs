@@ -1,0 +1,67 @@
+//! Lists while a slot has turned back, and its earlier mover has not heard of that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::{Drive, MemoryDrive};
+use store::{HealDepth, NoPeers, SetConfig, SlotPool, Store, VersionsRequest};
+use tokio::time::sleep;
+
+use crate::fixture::{Fixture, deployment, grant, list_keys, list_request, put, quiesce};
+use crate::heal_scan::run_scan;
+use crate::lease_change::HookedDrive;
+
+/// Longer than a key takes to move.
+const SCAN_DELAY: Duration = Duration::from_secs(20);
+
+fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Option<u16>) -> Store {
+    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    store.set_slot_pools(&vec![
+        SlotPool {
+            pool,
+            migrating_from
+        };
+        1024
+    ]);
+    grant(&store, epoch);
+    store
+}
+
+/// The key leaves the first pool after the second was scanned, and before the first is. Fails if its tombstone there is
+/// taken for the last word, or is collected.
+#[tokio::test(start_paused = true)]
+async fn listing_includes_key_moved_by_stale_leaseholder() {
+    let (first, second) = (Fixture::new(2, 2), Fixture::new(2, 2));
+    let sets = || vec![first.set_config(0), second.set_config(1)];
+    let before = start_store(sets(), 1, 0, None);
+    put(&before, "k", b"bytes").await;
+    quiesce().await;
+    drop(before);
+    let mover = start_store(sets(), 2, 1, Some(0));
+    let delayed = |drive: &MemoryDrive| {
+        Arc::new(HookedDrive::with_scan_delay(drive, SCAN_DELAY)) as Arc<dyn Drive>
+    };
+    let slow = SetConfig {
+        drives: first.drives.iter().map(delayed).collect(),
+        ..first.set_config(0)
+    };
+    let lister = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
+    // As the end of a bucket asks.
+    let request = VersionsRequest {
+        keys: list_request("", None, 1),
+        after_version: None,
+    };
+    let migrate = async {
+        sleep(SCAN_DELAY / 4).await;
+        assert_eq!(mover.run_migration_pass(&|| true).await.moved, 1);
+        let leaseholder = start_store(sets(), 3, 0, Some(1));
+        for _ in 0..3 {
+            quiesce().await;
+            run_scan(&leaseholder, HealDepth::Records).await;
+        }
+    };
+    let (keys, page, ()) =
+        tokio::join!(list_keys(&lister), lister.list_versions(&request), migrate);
+    assert_eq!(keys, ["k"]);
+    assert_eq!(page.unwrap().entries.len(), 1);
+}
